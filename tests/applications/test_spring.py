@@ -140,7 +140,7 @@ class SpringTests(AgentCase):
         self.check_life("4.3")
 
     def test_release_5(self) -> None:
-        """They do the same with the HTTP client of release 5."""
+        """With release 5, too, applications find each other, outlive their agents, enter maintenance and deregister."""
         self.check_life("5.1")
 
     def test_settings_in_release_4(self) -> None:
@@ -148,5 +148,5 @@ class SpringTests(AgentCase):
         self.check_settings("4.3")
 
     def test_settings_in_release_5(self) -> None:
-        """It does the same with the HTTP client of release 5."""
+        """With release 5, too, an application refreshes its settings only on a change, also after its agent is killed."""
         self.check_settings("5.1")

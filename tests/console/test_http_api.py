@@ -252,7 +252,7 @@ class OtherOriginTests(PageCase):
         self.check_refused()
 
     def test_password_is_not_lent(self) -> None:
-        """Nor can it use a password that the browser remembers."""
+        """A page of another origin cannot use a password that the browser remembers."""
         self.start_server(plaintext=True)
         self.put("a", "secret")
         self.add_users()

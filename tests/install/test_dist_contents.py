@@ -27,19 +27,22 @@ def files_of(wheel: str) -> set[str]:
 
 class ContentsTests(SynchronousTestCase):
     def test_source_archive(self) -> None:
-        """It has what git tracks, except the files for CI. So it has no keys, data or caches of the checkout."""
+        """The source archive has what git tracks, except the files for CI.
+
+        So it has no keys, data or caches of the checkout.
+        """
         with tarfile.open(built(SOURCE_ARCHIVE)) as archive:
             files = {name.partition("/")[2] for name in archive.getnames()}
         self.assertEqual(files ^ tracked(":!.ci", ":!.github"), {"PKG-INFO"})
 
     def test_plain_wheel(self) -> None:
-        """Its package has the tracked files and the pages of the manual."""
+        """The package in the plain wheel has the tracked files and the pages of the manual."""
         manual = {f"twistedkv/cli/manual/{page}" for page in tracked("docs", ":!docs/images")}
         package = {name for name in files_of(PLAIN_WHEEL) if name.startswith("twistedkv/")}
         self.assertEqual(package ^ (tracked("twistedkv") | manual), set())
 
     def test_compiled_wheel(self) -> None:
-        """It has the files of the plain wheel, and libraries."""
+        """The compiled wheel has the files of the plain wheel, and shared libraries."""
         sources = {name for name in files_of(COMPILED_WHEEL) if not name.endswith(".so")}
         self.assertEqual(sources ^ files_of(PLAIN_WHEEL), set())
 

@@ -153,7 +153,7 @@ class DeclaredVersionsTests(InstallCase):
             self.do_main_job()
 
     def test_newest(self) -> None:
-        """It works with the newest version of each dependency on the newest Python."""
+        """The package works with the newest version of each dependency on the newest Python."""
         found = interpreters() | self.newest_of_conda()
         for version in sorted(found, reverse=True):
             self.make_environment(found[version])

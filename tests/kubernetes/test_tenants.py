@@ -95,8 +95,10 @@ class TenantsTests(ServerCase):
         self.assertIn("/full/", str(error))
 
     def test_one_fills_its_quota(self) -> None:
-        """Its writes are refused with the reason until it deletes objects. The other tenant writes, watches and uses
-        leases all the while, and there is no alarm."""
+        """The writes of a tenant whose quota is full are refused with the reason until the tenant deletes objects.
+
+        The other tenant writes, watches and uses leases all the while, and there is no alarm.
+        """
         watch = self.quiet.watch(_CONFIG_MAPS)
         self.addCleanup(watch.close)
         self.assert_names_the_quota(self.fill())

@@ -47,8 +47,10 @@ class FullDiskTests(ServerCase):
         self.cluster.start()
 
     def test_disk_of_a_member_is_full(self) -> None:
-        """This works for a follower and for the leader, which transfers the leadership. No acknowledged write is
-        lost."""
+        """The cluster continues if the disk of a follower or of the leader is full.
+
+        The leader transfers the leadership. No acknowledged write is lost.
+        """
         cluster, small = self.cluster, self.small
         others = [each for each in cluster.members if each is not small]
         cluster.make_leader(others[0])

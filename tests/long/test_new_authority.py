@@ -30,7 +30,10 @@ class NewAuthorityTests(ManagedCase):
         self.ask(sleeper, "put", "key", "value")
 
     def test_force(self) -> None:
-        """Neither a member nor a client is waited for, and that client is shut out. An active one goes on."""
+        """--force waits neither for a stopped member nor for an inactive client, which is then shut out.
+
+        An active client keeps working.
+        """
         sleeper, _ = self.login("sleeper"), self.start_writer()
         self.third.stop()
         self.admin(*_ROTATE, "--timeout=5s", status=1)

@@ -20,7 +20,7 @@ class LongSequenceTests(SequenceCase):
         self.compare(EtcdProcess, range(2, 2 + scaled(3)), steps=800)
 
     def test_etcd_3_7(self) -> None:
-        """They also equal those of etcd 3.7."""
+        """All responses and events of long random sequences equal those of etcd 3.7."""
         self.compare(Etcd37Process, range(2, 2 + scaled(3)), steps=800)
 
 

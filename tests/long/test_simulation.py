@@ -164,13 +164,13 @@ class SabotageTests(SeedsCase):
         self.assert_quotas_notice("quotas-of-snapshots", "the quotas|beyond a limit|there was room")
 
     def test_quotas_that_are_exceeded(self) -> None:
-        """So is one that checks no writes, no bursts of writes, or no leases."""
+        """A member that does not check writes, bursts of writes, or leases against the quotas is detected."""
         self.assert_quotas_notice("check-of-prefixes", "beyond a limit")
         self.assert_quotas_notice("room-for-writes-in-flight", "beyond a limit")
         self.assert_quotas_notice("check-of-leases", "beyond a limit", users=True)
 
     def test_refusals_that_are_wrong(self) -> None:
-        """So is one that refuses what fits, refuses root, or carries out what it has refused."""
+        """A member that refuses what fits, refuses root, or carries out what it has refused is detected."""
         self.assert_quotas_notice("room-of-replaced-keys", "there was room")
         self.assert_quotas_notice("exemption-of-root", "must get in", users=True)
         self.assert_quotas_notice("refusal-before-proposal", "has carried it out")
@@ -209,7 +209,7 @@ class LackingSafeguardTests(SeedsCase):
         self.assert_noticed("revocation-of-deleted-users", "has lost its permission")
 
     def test_revocation_of_open_connections(self) -> None:
-        """So does a connection that is not closed yet, unless the revoked keys are checked for its calls."""
+        """An open connection keeps its permissions unless each of its calls is checked against the revoked keys."""
         self.assert_noticed("revocation-of-open-connections", "has lost its permission")
 
     def test_backup_of_trust(self) -> None:

@@ -197,7 +197,7 @@ class SemiSyncTests(SynchronousTestCase):
         self.assertEqual(self.times_logged(f"{PREFIX}_wait_no_{REPLICA}"), 1)
 
     def test_turned_off(self) -> None:
-        """That releases a waiting write, and is logged."""
+        """Turning semi-synchronous replication off releases a waiting write, and is logged."""
         self.wal.confirm_owner()
         appending = self.append(1)
         self.waiting_session()

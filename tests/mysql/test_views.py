@@ -82,7 +82,10 @@ class ViewTests(ViewCases, AsOwner, SynchronousTestCase):
         self.assertEqual(self.select("SELECT name FROM view_queries WHERE name = 'store'"), [])
 
     def test_placeholders_of_a_dump(self) -> None:
-        """They are replaced, with or without a record. Another program's view of constants is not."""
+        """The placeholder views of a dump are replaced, with or without a record.
+
+        Another program's view of constants is not replaced.
+        """
         self.backend.write(Batch([put(2, b"a")]))
         self.backend.close()
         for view, constant in (("keys", "NULL"), ("history", "1")):

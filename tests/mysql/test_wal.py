@@ -37,7 +37,7 @@ class LocationTests(waltable.WALTableCase, OnServer):
         self.assertEqual(self.open()[1].metadata, b"again")
 
     def test_check_of_an_empty_table(self) -> None:
-        """It is a fault if a member has used the table, but not after an interrupted creation."""
+        """An empty log table is a fault if a member has used the table, but not after an interrupted creation."""
         with closing(SQLBackend(self.scratch.dialect())) as backend:
             backend.open()
             fill(backend)
@@ -55,7 +55,10 @@ class LocationTests(waltable.WALTableCase, OnServer):
         self.assertIn("InnoDB", str(self.assertRaises(BackendError, self.open)))
 
     def test_database_whose_name_differs_in_case(self) -> None:
-        """It has the same locks, so it is refused before a takeover could end the session of the other's member."""
+        """A database whose name differs from another one only in case is refused.
+
+        It has the same locks, so a takeover could end the session of the other database's member.
+        """
         running = SQLBackend(self.scratch.dialect())
         running.open()
         self.addCleanup(running.close)

@@ -71,7 +71,7 @@ class CopyTests(SynchronousTestCase):
         self.assertRaises(InsufficientPrivilege, self.dump_authority, "an%on")
 
     def test_new_database(self) -> None:
-        """Its tables can be dumped and published."""
+        """The tables of a new database can be dumped and published."""
         directory = Path(self.mktemp())
         with shared_authority(PostgreSQLWithLog(self.server.url), directory, None, now=real_now()):
             ensure_certificates(directory)
@@ -79,7 +79,7 @@ class CopyTests(SynchronousTestCase):
         self.check_publication()
 
     def test_released_database(self) -> None:
-        """It is mended when it is opened, even if the member no longer uses the CA."""
+        """An earlier release's database is repaired when it is opened, even if the member no longer uses the CA."""
         self.open().close()
         self.session.execute(f"{_OLD_IDENTITIES}; {_OLD_AUTHORITY}")
         self.session.execute(

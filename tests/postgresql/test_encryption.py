@@ -59,7 +59,7 @@ class EncryptionTests(EncryptionCase, LogInStorageCase):
             return b"".join(Path(home, name).read_bytes() for (name,) in connection.execute(files))
 
     def test_standby(self) -> None:
-        """It takes over with the values and the CA, although the key has changed while it waited."""
+        """A standby takes over with the values and the CA, although the key has changed while it waited."""
         options = (*standby_options(self.database), self.keys(OLD))
         first, second = (OwnCertificatesProcess(self.directory / name, None, options) for name in ("one", "two"))
         for each in (first, second):

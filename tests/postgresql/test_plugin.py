@@ -86,7 +86,10 @@ class Psycopg2Tests(SynchronousTestCase):
         self.assertRaises(DatabaseInUseError, rival.open)
 
     def test_server_refuses_connections(self) -> None:
-        """That is an outage, whichever class of error the driver has for it. A rejected statement is none."""
+        """A refused connection is an outage, whichever class of error the driver raises.
+
+        A rejected statement is not an outage.
+        """
         error = self.assertRaises(BackendError, self.backend.write, Batch([put(1, b"again")]))
         self.assertNotIsInstance(error, DatabaseUnavailableError)
         with connect(self.server.url.set(database="template1")) as connection:

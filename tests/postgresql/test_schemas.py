@@ -67,7 +67,7 @@ class SearchPathTests(SynchronousTestCase):
             self.assertIn(f"schema {self.other.name}", str(error))
 
     def test_member_in_a_later_schema(self) -> None:
-        """It is neither taken over nor hidden by an empty one, also if the first schema is missing."""
+        """A member in a later schema is neither taken over nor hidden by an empty one, also if the first is missing."""
         self.assert_refused(self.both())
         self.assert_refused(self.with_path("missing", self.other.name))
         self.assertEqual(self.own.execute(f"SELECT FROM pg_tables WHERE schemaname = '{self.own.name}'"), [])

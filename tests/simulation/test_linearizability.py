@@ -64,7 +64,7 @@ class LinearizabilityTests(SynchronousTestCase):
         self.bad(put(1, 2, b"a", None), put(3, 4, b"b", None))
 
     def test_a_write_without_an_answer_may_have_happened(self) -> None:
-        """It may take effect late or never, but once it was read, it remains."""
+        """A write without an answer may take effect late or never, but once its value was read, the value remains."""
         self.good(put(1, inf, b"a"), get(2, 3, None), get(4, 5, None))
         self.good(put(1, inf, b"a"), get(2, 3, None), get(4, 5, b"a"))
         self.bad(put(1, inf, b"a"), get(2, 3, b"a"), get(4, 5, None))
@@ -72,17 +72,17 @@ class LinearizabilityTests(SynchronousTestCase):
         self.bad(put(1, 2, b"a"), delete(3, inf), get(4, 5, None), get(6, 7, b"a"))
 
     def test_a_write_without_an_answer_happens_once(self) -> None:
-        """Its value does not reappear after it was replaced."""
+        """The value of a write without an answer does not reappear after it was replaced."""
         self.bad(put(1, inf, b"a"), get(2, 3, b"a"), put(4, 5, b"b"), get(6, 7, b"b"), get(8, 9, b"a"))
 
     def test_a_swap_without_an_answer(self) -> None:
-        """It can take effect only if the key has the expected value."""
+        """A swap without an answer can take effect only if the key has the expected value."""
         self.good(swap(1, inf, None, b"a", None), get(2, 3, b"a"))
         self.bad(put(1, 2, b"x"), swap(3, inf, None, b"a", None), get(4, 5, b"a"))
         self.good(put(1, 2, b"x"), swap(3, inf, None, b"a", None), delete(4, 5), get(6, 7, b"a"))
 
     def test_a_swap_that_fails_without_saying_why(self) -> None:
-        """It may be the only evidence of a write whose value was never read."""
+        """A failed swap may be the only evidence of a write whose value was never read."""
         self.good(put(1, 2, b"a"), put(3, inf, b"b"), swap(4, 5, b"a", b"c", False))
         self.bad(put(1, 2, b"a"), swap(4, 5, b"a", b"c", False))
 

@@ -35,7 +35,7 @@ class SimulationTests(SeedsCase):
         self.assertEqual([what for what in expected if not happened[what]], [])
 
     def test_http_api(self) -> None:
-        """Its locks hold, its long polls and streams miss nothing, and its guests are shut out like others."""
+        """Over HTTP, locks hold, long polls and streams miss nothing, and guests are shut out like others."""
         mild = {"faults": ("isolate",), "fault_pause_s": 4.0, "quality": PERFECT, "ordeal": "", "reconfigures": False}
         busy = {"keys": 5, "clients": 4, "client_pause_s": 0.1}
         worlds = self.simulate(
@@ -56,7 +56,7 @@ class SimulationTests(SeedsCase):
         self.simulate(range(7, 10), size=1, quotas=False)
 
     def test_replicas(self) -> None:
-        """They also hold if clients use replicas."""
+        """The guarantees also hold if clients use replicas."""
         worlds = self.simulate(range(10, 12), replicas=2, reconfigures=False, strict=False, quotas=False)
         names = [each.name for world in worlds for each in world.truth.membership.listed()]
         self.assertTrue(any(name.endswith("@replica") for name in names), names)

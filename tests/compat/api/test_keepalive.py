@@ -69,7 +69,7 @@ class KeepaliveTests(ServerCase):
         return client
 
     def test_too_many_pings(self) -> None:
-        """Both respond to four quick pings, with a stream and without, and then close with too_many_pings."""
+        """Both servers respond to four quick pings, with a stream and without, and then close with too_many_pings."""
         for server in self.start(EtcdProcess, TwistedkvProcess, plaintext=True):
             for last_id in (0, 1):
                 client = self.connect(server)
@@ -89,7 +89,7 @@ class KeepaliveTests(ServerCase):
             self.assertEqual([next(received) for _ in range(20)], [_ACK] * 20, server.label)
 
     def test_silent_client_is_cut_off(self) -> None:
-        """Both ping an idle client, and close the connection if it does not respond."""
+        """Both servers ping an idle client, and close the connection if the client does not respond."""
         for server in self.start(EtcdProcess, TwistedkvProcess, options=_OPTIONS, plaintext=True):
             client = self.connect(server)
             self.assertEqual(list(client.frames()), [(frames.PING, 0, bytes(8))], server.label)

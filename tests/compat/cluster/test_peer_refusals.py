@@ -141,7 +141,7 @@ class RefusalTests(ServerCase, TestCase):
 
     @inlineCallbacks
     def test_who_has_no_certificate_is_not_heard(self) -> Any:
-        """Neither responds to a peer whose certificate is from another CA."""
+        """Neither etcd nor twistedkv responds to a peer whose certificate is from another CA."""
 
         def attempt(port: int) -> str:
             with socket.create_connection(("127.0.0.1", port), 10) as plain:
@@ -158,7 +158,7 @@ class RefusalTests(ServerCase, TestCase):
 
     @inlineCallbacks
     def test_certificates_for_other_addresses(self) -> Any:
-        """Both refuse a peer that connects from an address that is not in its certificate."""
+        """Both servers refuse a peer that connects from an address that is not in its certificate."""
 
         def is_heard(port: int, pair: KeyPairFiles) -> bool:
             side = context(self.made, False)

@@ -8,7 +8,7 @@ from tests.support.servers.replicas import ReplicaCase
 
 class ReplicaTests(ReplicaCase):
     def test_replica_of_etcd(self) -> None:
-        """It serves everything, and has the same data as etcd."""
+        """A replica of an etcd cluster serves all requests, and has the same data as etcd."""
         cluster = self.cluster_of(Etcd37Process, secure=False)
         cluster.start()
         self.check_serves_everything(cluster.members[0], cluster.join_replica())

@@ -58,6 +58,8 @@ class ImportTests(MoveCase):
             return json.load(response)["node"]
 
     def test_the_newest_version(self) -> None:
-        """One member of etcd 3.7 is imported at the first start of its successor, whose data directory already has
-        other files. The write-ahead log is where etcd keeps its own."""
+        """A member of etcd 3.7 is imported at the first start of its successor.
+
+        The successor's data directory already has other files. The write-ahead log is where etcd keeps its own.
+        """
         self.check_import(self.cluster_of(EtcdProcess, options=(QUICK,)), V3_7, at_start=True)

@@ -65,7 +65,7 @@ class EtcdWithFlags(EtcdProcess):
 
 class ConfigurationTests(ServerCase):
     def test_one_file_for_both(self) -> None:
-        """Both start with the same file, serve a Unix socket, and have the same feature gates."""
+        """Both servers start with the same file, serve a Unix socket, and have the same feature gates."""
         gates = []
         for server in self.start(Etcd, Ours, plaintext=True):
             endpoint = f"--endpoints=unix://{server.directory}/kv.sock"
@@ -77,7 +77,7 @@ class ConfigurationTests(ServerCase):
         self.assertEqual(*gates)
 
     def test_refused_flags(self) -> None:
-        """Both refuse unknown gates, gates without a value, and an interval of 0."""
+        """Both servers refuse unknown gates, gates without a value, and an interval of 0."""
         for options in (
             ("--feature-gates=CompactHashChek=true",),
             ("--feature-gates=CompactHashCheck",),

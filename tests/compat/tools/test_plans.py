@@ -78,7 +78,7 @@ class Etcd35Tests(ServerCase, TestCase):
             self.assertEqual((await apply_all(PlanExecutor(kv.channel, undo))).done, 31)
 
     async def test_preview_raises_no_alarm(self) -> None:
-        """Not even for a key with a lease whose name alone exceeds the quota."""
+        """A preview raises no alarm, even for a key with a lease whose name alone exceeds the quota."""
         async with client_of(self.server(["--quota-backend-bytes", "700000"])) as kv:
             await put_leased(kv, b"a/1")
             plan = await kinds.plan_copy(planner(kv), b"a/", b"b" * 700_000, EVERYTHING, moves=True)

@@ -130,7 +130,7 @@ class EtcdctlV2MembersTests(ServerCase):
             self.clusters.append(self.cluster_of(kind, kind, options=options, secure=False))
 
     def test_members_go_and_come(self) -> None:
-        """One of two members gets another URL and is then removed. Another one is added, but does not start."""
+        """etcdctl prints the same when a member gets another URL and is removed, and another is added."""
         start_together([member for cluster in self.clusters for member in cluster.members])
         with ThreadPoolExecutor(2) as pool:
             expected, found = pool.map(_shrink_and_grow, self.clusters)

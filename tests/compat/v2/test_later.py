@@ -13,8 +13,10 @@ from tests.support.servers.processes import Etcd36Process, Etcd37Process, EtcdPr
 
 class LaterMembersTests(CommandCase):
     def test_they_join_and_live(self) -> None:
-        """They join a cluster whose log has v2 entries, some from etcd 3.5. From then on, v2 keys cannot be changed,
-        and all members of etcd can be restarted and upgraded."""
+        """Members of etcd 3.6 and 3.7 can join a cluster whose log has v2 entries, some from etcd 3.5.
+
+        From then on, v2 keys cannot be changed, and all members of etcd can be restarted and upgraded.
+        """
         cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, EtcdProcess, options=STEADY_LEADER, secure=False)
         cluster.start()
         ours = cluster.members[0]

@@ -50,13 +50,13 @@ class HeadlineTests(SynchronousTestCase):
             self.assertGreater(shares[max(RATES)][side], shares[0][side])
 
     def test_a_run_is_long_enough(self) -> None:
-        """Also with features switched on, and with a generator that cannot stop by the clock."""
+        """A run lasts the requested time, also with features enabled and a generator that has no time limit."""
         for name in ("encryption", "shipping"):
             done = run(Row(EtcdBenchmark(), Load(Method.PUT, 2, 2), 1), SERVERS[name], 1.5)
             self.assertGreaterEqual(done.seconds, 1.5)
 
     def test_refused_puts_are_not_counted(self) -> None:
-        """Both generators end successfully although the server refuses their requests."""
+        """A run fails if the server refuses the requests, although both generators end successfully."""
         full = Server("full", TwistedkvProcess, lambda _: ["--quota-backend-bytes=400000"])
         for generator in (H2load(), EtcdBenchmark()):
             with self.assertRaises(LoadFailed):

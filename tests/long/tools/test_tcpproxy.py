@@ -75,7 +75,7 @@ class NetworkTests(ServerCase):
             return True
 
     def test_everything_gets_through(self) -> None:
-        """It forwards large amounts of data in both directions, and the end of the stream."""
+        """The proxy forwards large amounts of data in both directions, and the end of the stream."""
         connection = self.dial()
         sent = bytes(range(256)) * 20_000
         threading.Thread(target=lambda: (connection.sendall(sent), connection.shutdown(socket.SHUT_WR))).start()

@@ -89,7 +89,7 @@ class SharedAuthorityMixin:
         self.assertEqual(self.start(self.new_directory()), authority)
 
     def test_table_of_another_program(self) -> None:
-        """It is not taken for the member's."""
+        """Another program's table named certificate_authority is not taken for the member's table."""
         self.scratch.execute("CREATE TABLE certificate_authority (name text)")
         with self.assertRaisesRegex(BackendError, "another program .* certificate_authority"):
             self.start(self.new_directory())

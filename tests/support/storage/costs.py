@@ -57,7 +57,10 @@ class PartCases(WithBackend):
                     self.assertEqual(found, reference.columns_at(key, end, last, limit))
 
     def test_compaction_of_a_tombstone_without_an_entry(self) -> None:
-        """It fails and deletes nothing, although the put was left by an earlier compaction."""
+        """A compaction fails and deletes nothing if a tombstone has no entry in key_revisions.
+
+        That holds although the put was left by an earlier compaction.
+        """
         written = [put(1, b"gone"), tombstone(2, b"gone"), put(3, b"other")]
         self.backend.replace([Batch(written)])
         self.backend.compact(1, 0, 10)

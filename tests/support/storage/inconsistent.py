@@ -119,7 +119,7 @@ class InconsistentTablesCases(OnDatabase):
         self.assert_found("a row and its entry")
 
     def test_rows_of_another_cluster(self) -> None:
-        """They have the same revisions and valid checksums."""
+        """Rows of another cluster are detected, although they have the same revisions and valid checksums."""
         self.begin()
         for change in ({"value": b"other"}, {"key": b"other"}):
             self.restore("new", TABLES)

@@ -12,7 +12,7 @@ class PreviousRowsCase(BackendCase):
     """The rows that other rows have replaced."""
 
     def test_previous_rows(self) -> None:
-        """It is the key's newest row before the transaction, unless the key did not exist then."""
+        """The previous row is the key's newest row before the transaction, unless the key did not exist then."""
         long = bytes(2_000)  # PostgreSQL indexes only the beginning of these keys
         rows = [
             put(2, long + b"a", b"1"),

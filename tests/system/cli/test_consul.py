@@ -95,7 +95,10 @@ class ClientTests(CatalogCase):
         until("Prometheus has the changes", lambda: health() == {self.a.address: "critical", db.address: "maintenance"})
 
     def test_py_consul(self) -> None:
-        """Its blocking queries end with each change, also with one during a restart. Refusals are exceptions."""
+        """The blocking queries of py-consul end with each change, also with one during a restart.
+
+        Refusals are exceptions.
+        """
         client = self.py_consul(token="ignored")
 
         def passing(index: str | None = None) -> tuple[str, set[int]]:

@@ -302,7 +302,7 @@ class CommandLineTests(ConsulCommandCase):
         self.assertEqual(self.watch("-type=service -service=web") + self.watch("-type=checks -service=db"), [])
 
     def test_commands(self) -> None:
-        """It registers, watches, disables and deregisters services."""
+        """Consul's command line registers, watches, disables and deregisters services."""
         self.serve(*REGISTERING)
         self.use_all_commands()
 

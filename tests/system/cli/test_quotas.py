@@ -24,7 +24,10 @@ class QuotaTests(CommandCase):
         return [each.partition(",")[2] for each in output.split()]
 
     def test_refusals(self) -> None:
-        """One --user logs in, and the other gets the quota. Each refusal has a hint, and the manual's exit status."""
+        """Each refusal by a quota has a hint, and the exit status that the manual gives.
+
+        The global --user option logs in, and the command's own --user option names the user who gets the quota.
+        """
         (self.server,) = self.start(TwistedkvProcess, options=["--bcrypt-cost=4"], plaintext=True)
         self.refusal("top", "--users", "--count=1")  # without authentication
         self.add_users()

@@ -67,7 +67,10 @@ class ConnectionTests(CommandCase):
         return json.load(connection.getresponse())
 
     def test_limit(self) -> None:
-        """It raises its limit of open files. Near the hard limit it refuses clients, says so once, and goes on."""
+        """The command raises its limit of open files.
+
+        Near the hard limit it refuses clients, says so once, and continues.
+        """
         first, others = self.serve(100, 200), []
         with self.assertRaises(ConnectionError):
             for _ in range(200):
@@ -81,7 +84,7 @@ class ConnectionTests(CommandCase):
         until("there is room again", lambda: self.get(self.connect(), "/services") == {})
 
     def test_large_bodies(self) -> None:
-        """They arrive whole and one after the other, while another client does not read its own."""
+        """Large responses arrive whole and one after the other, while another client does not read its response."""
         meta = {f"m{number}": "x" * 500 for number in range(60)}
         instances = [Instance("web", f"127.0.0.1:{port}", meta=meta) for port in range(1, 41)]
         self.put_all({each.key.decode(): each.encoded() for each in instances})

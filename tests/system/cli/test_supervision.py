@@ -326,7 +326,7 @@ class SentinelProcessTests(Case):
         self.output.until_closed()
 
     def test_other_shells(self) -> None:
-        """They work where /bin/sh is BusyBox, which goes by its name, or bash, which obeys variables."""
+        """The sentinels work where /bin/sh is BusyBox, which goes by its name, or bash, which obeys variables."""
         self.patch(sentinels, "_SHELL", shutil.which("bash"))
         self.patch(os, "environ", {**os.environ, "TMOUT": "1", "SHELLOPTS": "noexec"})
         before = set(running_processes())

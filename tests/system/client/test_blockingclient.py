@@ -240,7 +240,7 @@ class BlockingClientTests(ServerCase):
         self.assertEqual(self.kv.get_prefix("job/"), [])
 
     def test_mirror(self) -> None:
-        """It begins when it is read. The callback may use the client."""
+        """A mirror starts when it is first read. Its callback may use the client."""
         copied: SimpleQueue[int] = SimpleQueue()
         self.kv.put("config/a", "1")
         config = self.kv.mirror("config/", lambda change: copied.put(self.kv.put("copy", change.value or "")))

@@ -41,7 +41,7 @@ class InterruptionTests(ProgramCase):
         return int(output)
 
     def test_exception_at_every_step(self):
-        """That includes the start of ``__exit__``, before its first line."""
+        """An exception at any step leaves nothing behind, even at the start of ``__exit__``, before its first line."""
         self.assertGreater(self.interrupt("steps"), 10 * len(BLOCKS))
 
     def test_signals_at_random_moments(self):

@@ -109,7 +109,7 @@ class ProbeCase(TestCase):
 class HttpTests(ProbeCase):
     @deferred
     async def test_output(self) -> None:
-        """It has the status and the body, but not the secrets that were sent, even if the server repeats them."""
+        """The output has the status and the body, but no secret that was sent, even if the server repeats it."""
         address = self.serve(lambda to: to.sendall(b"HTTP/1.0 401 No\r\n\r\n" + self.requests[-1]))
         headers = {"X-Token": "secret-a", "host": "web.example", "user-agent": "me"}
         is_passing, output = await self.first(f"http://{address}/up?key=secret-b", headers=headers)
@@ -183,7 +183,7 @@ class HttpTests(ProbeCase):
 
     @deferred
     async def test_redirect(self) -> None:
-        """One to another host passes and is not followed, so the headers reach no other server, nor a proxy."""
+        """A redirect to another host passes and is not followed, so the headers reach no other server, nor a proxy."""
         other = self.answering().replace("127.0.0.1", "127.1")  # another name for it
         self.patch(os, "environ", {**os.environ, "http_proxy": f"http://{other}", "no_proxy": ""})
         address = self.answering(f"HTTP/1.1 302 Found\r\nLocation: http://{other}/\r\n\r\n".encode())
@@ -201,7 +201,10 @@ class HttpTests(ProbeCase):
 
     @deferred
     async def test_redirect_on_the_same_server(self) -> None:
-        """It is followed with the same headers, however it is written, and the last response decides."""
+        """A redirect on the same server is followed with the same headers, however its location is written.
+
+        The last response decides.
+        """
         headers = {"Host": "Web.example", "X-Token": "a"}
         for status, location, path in (
             (301, "/a/Up/", "/a/Up/"),
@@ -218,7 +221,10 @@ class HttpTests(ProbeCase):
 
     @deferred
     async def test_redirect_to_another_port(self) -> None:
-        """It is followed without the headers, unless it leads to TLS, for which the check's CA applies."""
+        """A redirect to another port is followed without the headers, unless it leads to TLS.
+
+        For TLS, the check's CA applies.
+        """
         ca = authority(self.directory / "ca")
         pair, context = signed_pair(ca, self.directory / "pair", "127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(pair.certificate, pair.key)
@@ -251,7 +257,7 @@ class HttpTests(ProbeCase):
 
     @deferred
     async def test_case_of_headers(self) -> None:
-        """Their names are sent as they were given."""
+        """The names of headers are sent as they were given."""
         await self.first(f"http://{self.answering()}", headers={"X-API-KEY": "a", "x_lower": "b"})
         self.assertIn(b"\r\nX-API-KEY: a\r\nx_lower: b\r\n", self.requests[0])
 
@@ -289,7 +295,7 @@ class HttpTests(ProbeCase):
 class ManyChecksTests(ProbeCase):
     @deferred
     async def test_hanging_targets(self) -> None:
-        """They need no threads, and do not keep another check from running."""
+        """Checks of hanging targets need no threads, and do not keep another check from running."""
         threads = threading.active_count()
         for _ in range(200):
             self.follow(Check(f"http://{self.silent()}", timeout_s=3600))
@@ -352,7 +358,10 @@ class ManyChecksTests(ProbeCase):
 class CommandTests(ProbeCase):
     @deferred
     async def test_output(self) -> None:
-        """It has the status and both streams. Neither much output nor a child in the background holds up the check."""
+        """The output has the exit status and both streams.
+
+        Neither much output nor a child in the background holds up the check.
+        """
         self.assertEqual(await self.first("echo a; echo b >/dev/stderr; exit 3"), (False, "exit status 3: a\nb"))
         self.assertEqual(await self.first("kill -9 $$"), (False, "killed by signal 9"))
         is_passing, output = await self.first("yes | head -c 5000000")
@@ -361,7 +370,7 @@ class CommandTests(ProbeCase):
 
     @deferred
     async def test_command_line(self) -> None:
-        """It is not shown, even if the shell repeats it."""
+        """The command line is not shown in the output, even if the shell repeats it."""
         self.assertEqual(await self.first("tr '\\0' ' ' </proc/$$/cmdline"), (True, "exit status 0: /bin/sh -c ***"))
 
     @deferred
@@ -378,7 +387,7 @@ class CommandTests(ProbeCase):
 
     @deferred
     async def test_hanging_commands(self) -> None:
-        """They do not keep the others from running until their time is over."""
+        """Hanging commands do not keep other commands from running until their time is over."""
         self.patch(runners, "MAX_COMMANDS", 1)
         self.patch(runners, "_NEW_COMMAND_S", 0.05)
         self.follow(Check("sleep 3600", timeout_s=3600))

@@ -485,7 +485,10 @@ class ClientTests(_Case):
                 self.assertIn(b"permission denied", other(*command.split()).stderr, command)
 
     def test_login_at_second_cluster(self) -> None:
-        """Neither the profile nor the files of the first cluster are replaced, and the token stays usable."""
+        """A login at a second cluster replaces neither the profile nor the files of the first.
+
+        The token stays usable after the refusal.
+        """
         first = self.found()
         self.login("shop")
         files = self.login("shop-again")
@@ -513,7 +516,7 @@ class ClientTests(_Case):
         return old
 
     def test_doctor_names_expiring_clients(self) -> None:
-        """That includes a connected client with an old copy of a certificate that has been renewed."""
+        """Doctor warns about a connected client that uses an old copy of a certificate that has been renewed."""
         self.found()
         copy = CertificateFiles.at(shutil.copytree(self.login("shop"), self.directory / "copy")).client
         old = read_certificate(copy)

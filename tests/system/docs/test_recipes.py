@@ -114,7 +114,7 @@ print(page.status_code, page.text)
         self.assert_prints(program, "404", "503 Back at noon")
 
     def test_background_job(self) -> None:
-        """One process runs the job. When that is killed, the other one takes over."""
+        """One process runs the job. When that process is killed, the other one takes over."""
         self.copy(example("python/background_job.py"))
         program = "import background_job, threading; background_job.create_app(); threading.Event().wait()"
         first = self.start("-c", program)
@@ -127,7 +127,10 @@ print(page.status_code, page.text)
         self.assertEqual(self.line(second.stdout), "cleaning up\n")
 
     def test_daily_job(self) -> None:
-        """One of two programs does it, once. When that ends, the other one does it the next day."""
+        """One of two programs runs the daily job, once.
+
+        When that program ends, the other one runs the job the next day.
+        """
         program = example("python/daily_job.py").read_text()
         programs = {name: self.start("-c", program.replace("gethostname()", f"{name!r}")) for name in ("a", "b")}
         self.assertIsNotNone(next(self.kv.watch("last-backup", revision=self.since)).value)
@@ -249,7 +252,7 @@ with kv.mirror_settings("shop/", Settings, lambda new: changes.put((new, kv.coun
         self.assert_prints(example("python/rate_limit.py").read_text())
 
     def test_deployment(self) -> None:
-        """It waits for the one before, or gives up."""
+        """A deployment waits for the previous deployment, or gives up after its timeout."""
         program = example("python/deployment.py").read_text()
         self.assert_prints(program, "copying", "restarting")
         with self.kv.lock("deployment"):

@@ -48,7 +48,7 @@ class ProcessTests(_Case):
     kind = NewCommandProcess
 
     def test_serves_until_sigterm(self) -> None:
-        """It runs in the foreground, and exits with status 0 on SIGTERM."""
+        """The server runs in the foreground, and exits with status 0 on SIGTERM."""
         server = self.command(*_PLAIN)
         server.start()
         self.assertEqual(self.status(server.port, "/health"), 200)

@@ -20,7 +20,7 @@ _CLIENTS = ("dead and idle", "dead with unacknowledged data", "alive and idle", 
 
 class DeadPeerTests(SynchronousTestCase):
     def test_only_dead_clients_are_disconnected(self) -> None:
-        """This holds for the ports of a member and for those of the agent."""
+        """The ports of a member and those of the agent close only the connections of dead clients."""
         if not can_create_namespaces():
             raise SkipTest("only root can create network namespaces")
         dead = {(port, client) for port in ("member", "agent") for client in _CLIENTS[:2]}

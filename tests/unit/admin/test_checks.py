@@ -176,7 +176,7 @@ class CheckTests(SynchronousTestCase):
             self.assertEqual("`tkv compaction 70`" in advice, is_full, advice)
 
     def test_name_that_is_a_word(self) -> None:
-        """Such a name is quoted in a sentence, but not in a command."""
+        """A member's name that is an ordinary word is quoted in a sentence, but not in a command."""
         lost = replace(member(3), name="a", status=None, error="refused")
         findings = run_checks(ClusterFacts(_NOW, [member(1), member(2), lost]))
         (finding,) = (each for each in findings if each.text.startswith('"a" '))
@@ -192,7 +192,7 @@ class CheckTests(SynchronousTestCase):
         self.assertRegex(self.found_one(member(1), member(2), installing), "^warning: m3 ")
 
     def test_a_stuck_member_may_not_know_the_new_leader(self) -> None:
-        """That is no sign of a problem with the network."""
+        """A stuck member that does not know the new leader is not reported as a problem with the network."""
         former = member(3, leader=3, errors=[f"{LOG_FAILS}: no answer"])
         self.assertRegex(self.found_one(member(1), member(2), former), "^problem: m3 ")
 
@@ -231,7 +231,7 @@ class CheckTests(SynchronousTestCase):
         self.assertIn("is being downgraded to 3.5.0: m1 3.5.33, m2", self.found_one(going_on, member(2), old))
 
     def test_releases_of_twistedkv(self) -> None:
-        """It names the program and release of each member, which all report the same version of etcd's API."""
+        """The finding names each member's program and release, although all report the same version of etcd's API."""
         ours = probe_of({'twistedkv_build_info{python="3.11.2",version="0.2.0"}': 1.0})
         first = probe_of({'twistedkv_certificate_expiration_timestamp_seconds{type="client"}': 9.0})
         etcds = probe_of({'go_info{version="go1.24"}': 1.0})

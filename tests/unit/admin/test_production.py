@@ -113,5 +113,5 @@ class ExposureTests(SynchronousTestCase):
         self.assertEqual(self.found("peer"), [["--peer-trusted-ca-file"]])
 
     def test_v2(self):
-        """One member with the v2 API is enough."""
+        """The v2 API is reported even if only one member has it."""
         self.assertEqual(self.found(with_v2={_THIRD}), [["--enable-v2=false"]])

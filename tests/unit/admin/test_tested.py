@@ -40,7 +40,7 @@ class LinkTests(SynchronousTestCase):
         return lines(check_links(ClusterFacts(_NOW, members)))
 
     def test_all_work(self):
-        """That is one finding."""
+        """If all links between the members work, there is a single finding."""
         self.assertRegex(self.found(*map(inspected, (1, 2, 3))), r"^ok: .*all members.*\Z")
 
     def test_one_way(self):
@@ -51,7 +51,7 @@ class LinkTests(SynchronousTestCase):
         self.assertEqual((found.count("problem"), found.count("other direction")), (2, 0))
 
     def test_moved_member(self):
-        """Those that fail alike share a finding, which has the command with the new URL."""
+        """Members that cannot reach a moved member share a finding, which has the command with the new URL."""
         moved = inspected(2, peer_urls=["http://new"])
         found = self.found(inspected(1, broken=[2]), moved, inspected(3, broken=[2]))
         self.assertRegex(found, r"^problem: m1, m3 .*`tkv member update 2 --peer-urls=http://new`\Z")
@@ -65,18 +65,21 @@ class LinkTests(SynchronousTestCase):
         self.assertRegex(self.found(inspected(1, broken=[3]), inspected(2), replica), r"^warning: .*\Z")
 
     def test_member_that_is_down(self):
-        """It is not reported once more, and not included in the good news."""
+        """A member that is down is not reported a second time, and is not listed in the OK finding."""
         found = self.found(inspected(1, broken=[3]), inspected(2, broken=[3]), MemberFacts("m3", 3))
         self.assertRegex(found, r"^ok: .* m1, m2 .*\Z")
 
     def test_why_a_member_is_down(self):
-        """Its own finding says what its peers have found, because a member without links never serves clients."""
+        """The finding of a member that is down says what its peers have found.
+
+        The reason is that a member without links never serves clients.
+        """
         for broken, expected in (([3], "m1 cannot reach it at http://m3 either: refused"), ([], "responds to m1, m2")):
             members = [inspected(1, broken), inspected(2, broken), MemberFacts("m3", 3)]
             self.assertIn(expected, run_checks(ClusterFacts(_NOW, members))[0].advice)
 
     def test_member_that_cannot_test(self):
-        """Its metrics are the next best thing."""
+        """A member that cannot test its links is judged by its metrics."""
         for active, expected in (((1, 1), "^ok: .*m3 were not tested"), ((1, 0), "^warning: m3 .* m2"), ((), "^warn")):
             metrics = {f'etcd_network_active_peers{{Remote="{n}"}}': value for n, value in enumerate(active, 1)}
             found = self.found(inspected(1), inspected(2), earlier(3, metrics))
@@ -107,7 +110,7 @@ class KeyTests(SynchronousTestCase):
         self.assertRegex(self.found(["b"], ["b"], third=third), "^ok: .*in progress on m3")
 
     def test_earlier_release(self):
-        """Its metrics tell whether it has a key, but not which."""
+        """The metrics of an earlier release tell whether the member has a key, but not which key."""
         found = self.found(["a"], ["a"], third=earlier(3, {"twistedkv_encryption_enabled": 1}))
         self.assertRegex(found, "^warning: .*m3 was not compared.*\nok: .* on m1, m2 ")
         self.assertRegex(self.found(["a"], ["a"], third=earlier(3, {})), "^problem: .*none on m3")
@@ -135,7 +138,10 @@ class RestoreTests(SynchronousTestCase):
         self.assertEqual(self.levels(Rehearsal.RESTORED, revision=6, age_seconds=60), ["ok"])
 
     def test_one_member_for_each_place(self):
-        """It is a follower if possible. A member without a backup has nothing to test."""
+        """One member tests each backup location, a follower if possible.
+
+        A member without a backup has nothing to test.
+        """
         for times, expected in (((5, 5, 5), ["m2"]), ((4, 5, 6), ["m1", "m2", "m3"]), ((5, 0, 0), ["m1"])):
             name = "twistedkv_backup_last_success_timestamp_seconds"
             members = [inspected(number, metrics={name: each}) for number, each in enumerate(times, 1)]
@@ -161,6 +167,6 @@ class GoodNewsTests(SynchronousTestCase):
         self.assertNotRegex(good, "quota|clock")
 
     def test_replica_that_fails_writes(self):
-        """It is not said to serve all requests."""
+        """A replica whose writes fail is not said to serve all requests."""
         replica = replace(member(2), name="r@replica", is_learner=True, endpoints=[], write_error="timed out")
         self.assertNotIn("replica,", " ".join(self.good(member(1), replica)))

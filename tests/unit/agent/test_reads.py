@@ -22,7 +22,7 @@ class ReadingTests(MemoryCommandCase):
         self.successResultOf(changed)
 
     def test_settling(self) -> None:
-        """Neither other keys nor an outage count, and changes that never rest count after a while."""
+        """Neither other keys nor an outage count as a change. Changes that never pause end the wait after a while."""
         changed = self.begin(self.reads.until_changed(1))
         self.put("b", "new")
         self.cluster.stop(1)

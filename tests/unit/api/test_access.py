@@ -134,7 +134,7 @@ class AccessControlTests(SynchronousTestCase):
         )
 
     def test_a_token_of_a_login_that_never_comes(self) -> None:
-        """Its calls are refused after a while, and nothing is kept for each of them."""
+        """Calls with a token whose login is never applied are refused after a while. Nothing is kept for each call."""
         self.enable()
         calls = [self.begin(RequiredAccess.KEYS, {"token": "abc.999999"}) for _ in range(3)]
         self.member.answer("Put", pb.PutRequest(key=b"k"), "root")

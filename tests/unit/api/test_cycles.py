@@ -68,7 +68,7 @@ class CallTests(RestCase):
             self.member.turn()
 
     def test_calls_that_wait_for_a_key(self) -> None:
-        """Their clients give up."""
+        """Calls that wait for a key leave no reference cycle when their clients give up."""
         for name, request in (("Lock", LockRequest(name=b"m")), ("Campaign", CampaignRequest(name=b"e"))):
             self.member.answer(name, request)
         calls = [
@@ -112,7 +112,7 @@ class CallTests(RestCase):
 
 class HTTPTests(RestCase):
     def test_streams_and_long_polls(self) -> None:
-        """One of each is dropped while it waits, and one after a change."""
+        """Streams and long polls leave no reference cycle, whether they are dropped while waiting or after a change."""
         connections = []
         for directory in ("/kv/quiet/", "/kv/changed/"):
             unchanged = f"If-None-Match: {self.get(directory).etag}"

@@ -46,7 +46,7 @@ class DeletedUserTests(SynchronousTestCase):
         return call.error
 
     def test_later_user(self) -> None:
-        """It does not identify the next user of the same name."""
+        """The certificate of a deleted user does not identify the next user of the same name."""
         self.assertIsNone(self.read())
         self.assertIsNone(self.delete("ann"))
         self.member.answer("UserAdd", pb.AuthUserAddRequest(name="ann", password="pw"), "root")

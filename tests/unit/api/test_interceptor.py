@@ -196,7 +196,10 @@ class LeaderTests(InterceptorCase):
         self.assertEqual((self.clock.getDelayedCalls(), self.member.leader_changes), ([], []))
 
     def test_a_follower_that_is_stuck(self) -> None:
-        """Its watches end, because they would miss changes. Keepalives go on until the leader is lost."""
+        """The watches of a stuck follower end, because they would miss changes.
+
+        Keepalives continue until the leader is lost.
+        """
         watch, keepalive = (self.call(name, metadata=REQUIRE) for name in ("Watch", "LeaseKeepAlive"))
         self.member.is_stuck = True
         self.member.lead_by(5)

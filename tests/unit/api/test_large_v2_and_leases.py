@@ -80,7 +80,7 @@ class V2Tests(V2Case):
         return sum(key.startswith(b"/1/d") for key in self.member.backend.records(Bucket.DIRECTORY))
 
     def test_writes_overtake_a_listing(self) -> None:
-        """They are answered first, and the listing has the nodes and the index of its start."""
+        """Writes during a listing are answered first, and the listing has the nodes and the index of its start."""
         index, listing = self.tree.index, self.send("GET", "keys/d?sorted=true")
         self.body(self.send("PUT", "keys/d/19?value=new"))
         self.body(self.send("DELETE", "keys/d?recursive=true"))
@@ -113,7 +113,7 @@ class V2Tests(V2Case):
         self.assertEqual(self.stored(), 2)
 
     def test_an_event_for_many_watchers(self) -> None:
-        """They get it over several turns, and the next write waits for that."""
+        """Many watchers get an event over several turns, and the next write waits for that."""
         polls = [self.send("GET", "keys/d/00?wait=true") for _ in range(10)]
         self.send("PUT", "keys/d/00?value=new")
         later = self.send("PUT", "keys/other?value=v")
@@ -121,7 +121,7 @@ class V2Tests(V2Case):
         self.assertEqual([json.loads(poll.pieces[0])["node"]["value"] for poll in polls], ["new"] * 10)
 
     def test_roles_are_listed_in_slices(self) -> None:
-        """One that is deleted meanwhile is left out."""
+        """A role that is deleted during the listing is left out."""
         for name in "abc":
             self.tree.set(f"/2/roles/{name}", False, json.dumps({"role": name}))
         listing = self.send("GET", "auth/roles")
@@ -178,7 +178,7 @@ class V2MemoryTests(V2Case):
         self.assertEqual(len(self.body(self.waiting)["node"]["nodes"]), 20)
 
     def test_a_listing_that_exceeds_its_estimate_waits_again(self) -> None:
-        """It stops as soon as it needs more than there is."""
+        """A listing stops and waits again as soon as it needs more memory than there is."""
         self.leave()
         self.tree.set("/1/d/last", False, "v" * 50_000)
         self.unread.unsent_bytes = 100_000
@@ -220,7 +220,10 @@ class LeaseTests(SlicedCase):
         return call
 
     def test_lists_wait_for_memory(self) -> None:
-        """They show the state of their turn. A TTL without keys does not wait."""
+        """Lists that have waited for memory show the state at the end of the wait.
+
+        A request for a TTL without keys does not wait.
+        """
         self.patch(lease, "_TINY_BYTES", 0)
         self.patch(readmemory, "SMALL_READS_BYTES", 1)
         unread = self.member.call("LeaseLeases", None, "root")
@@ -250,7 +253,7 @@ class LeaseTests(SlicedCase):
         self.assertEqual(self.successResultOf(copying), [])
 
     def test_a_lease_that_is_revoked_before_the_copy_is_gone(self) -> None:
-        """It is not shown as alive without its keys."""
+        """A lease that is revoked before its keys are copied is not shown as alive without its keys."""
         for key in (b"w", b"x", b"y", b"z"):
             self.answer(self.member.call("Put", pb.PutRequest(key=key, lease=2), "root"))
         self.member.call("LeaseRevoke", pb.LeaseRevokeRequest(ID=2), "root")
@@ -280,7 +283,7 @@ class LeaseTests(SlicedCase):
             self.assertIsInstance(self.answer(self.member.call("Put", pb.PutRequest(key=b"k"), "root")), pb.PutResponse)
 
     def test_a_follower_lists_the_keys_of_the_leader(self) -> None:
-        """Its permission check covers keys that it does not know yet."""
+        """A follower lists the leader's keys of a lease. Its permission check covers keys that it does not know yet."""
         leader = ServingMember(started(2))
         self.addCleanup(leader.stop)
         leader.answer("LeaseGrant", pb.LeaseGrantRequest(ID=1, TTL=60))
@@ -294,7 +297,7 @@ class LeaseTests(SlicedCase):
         self.assertIsInstance(self.answer(self.time_to_live("all")), PermissionDeniedError)
 
     def test_leases_are_listed_in_slices(self) -> None:
-        """They are sorted by expiry."""
+        """Leases are listed in slices, and sorted by expiry."""
         listed = self.answer(self.member.call("LeaseLeases", None, "root"), 8)
         self.assertEqual([each.ID for each in listed.leases], list(range(10, 0, -1)))
 

@@ -121,7 +121,7 @@ class OpenCallsTests(SynchronousTestCase):
         self.assertEqual([type(call.error) for call in calls], [OldAuthRevisionError, type(None)])
 
     def test_a_change_that_may_be_repeated(self) -> None:
-        """It takes effect in any case, so its client must not be told that it was refused."""
+        """A running change takes effect even if its user is deleted, so its client is not told that it was refused."""
         self.start()
         self.member.answer("UserGrantRole", pb.AuthUserGrantRoleRequest(user="ann", role="root"), "root")
         worker = self.member.station.slow_database()
@@ -164,7 +164,7 @@ class OpenCallsTests(SynchronousTestCase):
             self.assertEqual([(call.sent, type(call.error)) for call in calls], [([], error)] * 3)
 
     def test_a_new_service_that_names_no_keys(self) -> None:
-        """Its streams end at any change, rather than go on unchecked."""
+        """The streams of a service that names no keys end at any change of rights, rather than continue unchecked."""
         self.start()
         open_calls = OpenCalls(self.member.access, self.fail)
         declared = Method(

@@ -61,7 +61,7 @@ class StepTests(SynchronousTestCase):
         self.assertEqual(lines[-1], "7 passed, 3 failed, 0 skipped")
 
     def test_failed_installation(self):
-        """It is not reported like a failed check."""
+        """A failed installation is not reported like a failed check."""
         self.assertIn("INSTALLATION", self.summary_of(["install-programs", "test"], Run(2, ""))[0])
 
     def test_many_failures(self):
@@ -74,7 +74,7 @@ class StepTests(SynchronousTestCase):
         self.assertEqual(lines[-1], f"3 passed, {len(tests)} failed, 1 skipped")
 
     def test_flaky_test(self):
-        """It passes, and is shown with its first traceback."""
+        """A test that succeeds when it is repeated passes, and is shown with its first traceback."""
         lines = self.summary_of(["a"], trial(3, ["tests.x"], message="at first"), trial(1), retried="a")
         self.assertEqual((self.commands[1][-1], self.steps[0].has_failed), ("tests.x", False))
         self.assertRegex("\n".join(lines), r"(?s)Traceback.*at first\nFLAKY: tests.x ")
@@ -88,12 +88,12 @@ class StepTests(SynchronousTestCase):
         self.assertEqual(lines[-1], "4 passed, 1 failed, 0 skipped")
 
     def test_other_steps_are_not_repeated(self):
-        """Neither is a step that has failed without a failed test."""
+        """A step is repeated only if it is marked for that and has a failed test."""
         self.summary_of(["test", "a"], trial(3, ["tests.x"]), Run(2, "crashed\n"), retried="a", keep_going=True)
         self.assertEqual([step.has_failed for step in self.steps], [True, True])
 
     def test_real_command(self):
-        """Both of its streams are shown and kept, even if they are not UTF-8."""
+        """Both output streams of a real command are shown and kept, even if they are not UTF-8."""
         with redirect_stdout(StringIO()) as shown:
             run = run_command([sys.executable, "-c", r"import os; os.write(1, b'a\n'); os.write(2, b'\xff'); exit(3)"])
         self.assertEqual(run, Run(3, "a\n\ufffd"))

@@ -27,7 +27,7 @@ class CompareTests(SynchronousTestCase):
         self.assertEqual(self.last_line, "PASSED (successes=2)")
 
     def test_a_slowdown_fails(self) -> None:
-        """Also if another operation got faster by more."""
+        """A slowdown of one operation fails the comparison, even if another operation got faster by more."""
         self.assertEqual(self.compare(put=1030, range=960), 1)
         self.assertEqual(self.last_line, "FAILED (failures=1, successes=1)")
 
@@ -36,7 +36,7 @@ class CompareTests(SynchronousTestCase):
         self.assertEqual(self.compare(put=1000, range=950), 1)
 
     def test_every_operation_is_compared(self) -> None:
-        """One that was not recorded, or is no longer counted, is an error."""
+        """An operation that was not recorded, or is no longer counted, is an error."""
         self.assertRaises(CountError, self.compare, put=1000)
         self.assertRaises(CountError, self.compare, put=1000, range=1000, watch=1000)
 

@@ -41,7 +41,7 @@ def _value_of(name: str) -> object:
 
 class LimitsPageTests(SynchronousTestCase):
     def test_each_figure_names_its_constant(self) -> None:
-        """Otherwise nothing would keep it true."""
+        """Each figure names its constant, because nothing else would keep the figure true."""
         self.assertGreater(len(_figures()), 20)
         self.assertEqual([figure.string for figure in _figures() if not figure["name"]], [])
 

@@ -12,11 +12,11 @@ from tests.support.timeouts import HungTestError, timeout_of
 
 class TimeoutTests(SynchronousTestCase):
     def test_every_test_has_a_timer(self):
-        """This one has done nothing to get it."""
+        """Every test has a timer, including this test, which has done nothing to get one."""
         self.assertGreater(signal.getitimer(signal.ITIMER_REAL)[0], 0)
 
     def test_hanging_test(self):
-        """It gets an error although it catches exceptions, and its cleanups run."""
+        """A hanging test gets an error although it catches exceptions, and its cleanups run."""
         cleaned = []
 
         class Hanging(SynchronousTestCase):

@@ -49,7 +49,7 @@ class HelpTests(SynchronousTestCase):
         self.assertEqual(self.output("help", "concepts", "members-and-quorum"), text)
 
     def test_beginning_of_a_word(self):
-        """It is enough, and the other sections that match are named."""
+        """The beginning of a word is enough to find a section, and the other sections that match are named."""
         self.assertEqual(self.output("help", "concepts", "lease"), self.output("help", "concepts", "leases"))
         self.assertIn("Point-in-time recovery", self.output("help", "backup", "recov").splitlines()[-1])
 
@@ -88,11 +88,11 @@ class HelpTests(SynchronousTestCase):
         self.assertIn("does not respond: ?", result.output)
 
     def test_long_words_in_tables(self):
-        """They are broken, and not cut off."""
+        """Long words in tables are wrapped, and not cut off."""
         self.assertEqual(formatted(f"| a | b |\n| --- | --- |\n| {'x' * 300} | y |\n").count("x"), 300)
 
     def test_code_can_be_copied(self):
-        """Its lines stay as they are, however long, between the text around them."""
+        """The lines of a code block stay as they are, however long, between the text around them."""
         code = f"if True:\n    print({'1, ' * 100})\n\n"
         shown = click.unstyle(formatted(f"before\n\n```python\n{code}```\n\nafter"))
         self.assertEqual([part.strip() for part in shown.split(f"\n{code}")], ["before", "after"])

@@ -71,7 +71,10 @@ class CancellationTests(MemoryClusterCase):
         return was_running
 
     def test_asyncio_task_is_cancelled_at_every_step(self):
-        """That includes the step between the arrival of the result and the task's next turn."""
+        """An asyncio task holds nothing after a cancellation at any step.
+
+        That includes the step between the arrival of the result and the task's next turn.
+        """
 
         async def cancel_all():
             for name, job in JOBS.items():
@@ -167,7 +170,7 @@ class CancellationTests(MemoryClusterCase):
         self.cluster.down.clear()
 
     def test_release_goes_on_after_an_outage(self):
-        """Otherwise a lease that outlasts the outage would hold the lock for ever."""
+        """A failed release is repeated after an outage, or a lease that outlasts it would hold the lock for ever."""
         self.fail_to_release()
         self.cluster.advance(5)
         self.assert_nothing_is_held()

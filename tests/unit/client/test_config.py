@@ -38,7 +38,7 @@ class FindingTests(MemoryClusterCase):
         return kv
 
     def test_same_as_the_command(self) -> None:
-        """Both make the same of variables and profiles, although click reads the variables for the command."""
+        """The client and the command interpret variables and profiles alike, although click reads the command's."""
         self.save(a={"endpoints": ["a:1"], "user": "ada", "password": "p"}, b={"endpoints": ["b:1"]})
         found = set()
         for variables in (
@@ -60,7 +60,10 @@ class FindingTests(MemoryClusterCase):
         self.assertEqual(len(found), 5)
 
     def test_auto_sync(self) -> None:
-        """It is on unless endpoints are given. The members are saved, except those found through this machine's."""
+        """Auto-sync is on unless endpoints are given.
+
+        The members are saved, except those found through this machine's member.
+        """
         self.save(a={"endpoints": ["a:1"]}, proxy={"endpoints": ["b:1"], "auto_sync": False})
         for variables, is_saved in (
             ({}, True),
@@ -92,7 +95,7 @@ class FindingTests(MemoryClusterCase):
         )
 
     def test_unusable_variables(self) -> None:
-        """They are refused at once instead of leading to another server, unless the client has URLs."""
+        """Unusable variables are refused at once instead of leading to another server, unless the client has URLs."""
         bad = {"PROFILE": "x", "ENDPOINTS": ",", "USER": "ada", "DISCOVERY_SRV": "x", "INSECURE_TRANSPORT": "maybe"}
         for name, value in bad.items():
             self.set_variables({f"ETCDCTL_{name}": value})

@@ -247,7 +247,7 @@ class EmptyValueTests(_Case):
         self.assertEqual(self.warnings, [])
 
     def test_files(self) -> None:
-        """So do an empty text, an empty list and nothing at all in a file."""
+        """In a file, an empty string, an empty list and a missing value count as unset, for every option."""
         path = Path(self.mktemp())
         for name in self.names:
             for text in (f"{name}: ''", f'{name} = ""', f"{name}: []"):

@@ -202,7 +202,7 @@ class JobTests(StreamCase):
         self.assertEqual(self.copied(), 256)
 
     def test_ctrl_c_without_answer(self):
-        """It does not wait long for a cluster that hangs, and says that one more transaction may have been applied."""
+        """Ctrl-C does not wait long for a hanging cluster, and warns that one more transaction may be applied."""
         stopping = self.stop_console()
         self.cluster.advance(4)
         (warning,) = self.successResultOf(stopping)

@@ -207,7 +207,7 @@ class ImportTests(StreamCase):
             self.assertEqual(upload.key_for(name.encode()).decode(), expected, (source, target, name))
 
     def test_keys_that_the_file_lacks(self):
-        """They are kept, and the preview names them."""
+        """Stored keys that the file lacks are kept, and the preview names them."""
         self.last("import", **file_of({"l/0": "ann", "l/1": "eve"}, "app/"))
         (warning,) = self.preview("import", **file_of({"l/0": "ann"}, "app/"))["warnings"]
         self.assertIn("app/l/1", warning["text"])

@@ -80,7 +80,7 @@ class LoadsTests(SynchronousTestCase):
     @given(st.text(alphabet='{}[]",:1a\\ -.e', max_size=12))
     @settings(max_examples=80)
     def test_same_errors_as_the_standard_library(self, text: str) -> None:
-        """Both parsers reject the same input."""
+        """The parser rejects the same input as the standard library's parser."""
         try:
             wanted = json.loads(text)
         except ValueError:

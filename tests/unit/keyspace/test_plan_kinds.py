@@ -153,7 +153,7 @@ class SizeTests(PlanCase):
         self.assertEqual(self.state(), before)
 
     def test_deletion_that_is_too_large_for_watchers(self) -> None:
-        """It is divided."""
+        """A deletion whose events would be too large for watchers is divided into parts."""
         self.patch(units, "MAX_RUN_BYTES", 45_000)
         self.fill(b"a/", 2500)
         plan = self.run_now(kinds.plan_delete(self.planner(), b"a/"))

@@ -93,7 +93,7 @@ class RefusalTests(PlanCase):
         self.assertEqual(list(self.state()), [b"m/1", b"m/3", b"n/2"])
 
     def test_named_keys_that_must_not_be_read(self) -> None:
-        """They are left out, on either side."""
+        """Named keys that the user may not read are left out, whether they are sources or targets."""
         self.put(b"m/2")
         self.put(b"m/4")
         targets = [may(Permission.READWRITE, each) for each in (b"n/2", b"n/4")]

@@ -34,7 +34,7 @@ class RecordTests(SynchronousTestCase):
     @settings(max_examples=40)
     @given(st.lists(st.builds(KeyValue, key=_BYTES, value=_BYTES, lease=st.sampled_from([0, 1]))))
     def test_what_is_written_can_be_read(self, pairs: list[KeyValue]) -> None:
-        """Both formats keep any bytes."""
+        """The JSON and the YAML format both keep any bytes."""
         for export_format in (json_format(), yaml_format()):
             self.assertEqual(read(written(export_format, pairs)), pairs)
 
@@ -113,7 +113,7 @@ class RecordTests(SynchronousTestCase):
             self.assertEqual(read(codecs.BOM_UTF8 + written(export_format, pairs).replace(b"\n", b"\r\n")), pairs)
 
     def test_syntax_errors_name_their_line(self) -> None:
-        """That also holds beyond the first piece of the file that is read."""
+        """A syntax error names its line, also beyond the first piece of the file that is read."""
         record, item = b'{"key": "a", "value": "b"},\n', b"- {key: a, value: b}\n"
         for text, line in (
             (b'{\r\n  "a": "1"\r\n  "b": "2"\r\n}', 3),

@@ -49,7 +49,7 @@ class DecideTests(SynchronousTestCase):
         self.assertEqual(last_pod(running(3, 0, 1), running(3, 0, 1)), Bootstrap())
 
     def test_silence(self) -> None:
-        """One pod that does not answer may have data, even if all others are empty or know of none."""
+        """A pod waits if another pod does not answer: that one may have data, even if the rest have or know of none."""
         for answers in product([EmptyPod(), running(5)], repeat=3):
             self.assertIsInstance(last_pod(*answers, SILENT), KeepWaiting)
 

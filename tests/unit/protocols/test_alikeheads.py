@@ -38,7 +38,7 @@ class AlikeHeadsTests(RestCase):
         self.assertEqual(statuses, [201, 201, 412, 412])
 
     def test_body_that_comes_later(self) -> None:
-        """It is written to the key of its own head."""
+        """A body that arrives after its head is written to the key of that head."""
         self.put("/kv/a", b"1")
         connection, data = self.connect(), request("/kv/b", b"2", "PUT")
         connection.protocol.dataReceived(data[:-1])

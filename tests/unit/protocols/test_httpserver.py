@@ -55,7 +55,7 @@ class RequestTests(SynchronousTestCase):
         self.assertEqual(body, b'{"header":{"revision":"1"},"prev_kv":{"value":"YmFy"}}')
 
     def test_empty_lines(self) -> None:
-        """They are ignored before a request, wherever the data is split."""
+        """Empty lines before a request are ignored, wherever the data is split."""
         whole, data = Wire().send(PUT + PUT), b"\r\n" + PUT + b"\r\n\r\n\n" + PUT + b"\r\n"
         for cut in range(1, len(data)):
             wire = Wire()

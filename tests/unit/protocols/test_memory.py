@@ -125,7 +125,7 @@ class MemoryTests(SynchronousTestCase):
                 self.assertApproximates(self.port.request_memory.size_bytes, 600_000, 20_000)
 
     def test_completed_requests(self) -> None:
-        """They do not count, although their connections stay open."""
+        """Completed requests do not count towards the limit, although their connections stay open."""
         for _ in range(5):
             wire = self.connect(http1_incomplete(500_000))
             wire.client.write(b"!")
@@ -133,7 +133,7 @@ class MemoryTests(SynchronousTestCase):
         self.assertEqual(self.closed(), 5 * [False])
 
     def test_stalled_clients(self) -> None:
-        """Those with the most are closed, until the others fit the limit."""
+        """The stalled clients with the most unread data are closed, until the others fit the limit."""
         for request in (http1_request, h2_request):
             with self.subTest(request.__name__):
                 self.setUp()
@@ -145,13 +145,13 @@ class MemoryTests(SynchronousTestCase):
                 self.assertEqual(self.closed(), [False, True, False, True])
 
     def test_one_large_response(self) -> None:
-        """It may exceed the limit."""
+        """A single large response may exceed the limit."""
         self.connect(http1_request(3 * LIMIT_BYTES))
         self.wait(2 * STALLED_CHECKS)
         self.assertEqual(self.closed(), [False])
 
     def test_clients_that_read_slowly(self) -> None:
-        """They are not closed."""
+        """The connections of clients that read slowly are not closed."""
 
         def read() -> None:
             for wire in self.wires:
@@ -164,7 +164,7 @@ class MemoryTests(SynchronousTestCase):
         self.assertLess(len(self.clients[0].received), 2 * LIMIT_BYTES)
 
     def test_clients_that_read_as_much_as_they_ask_for(self) -> None:
-        """They are not closed, although their backlog does not become smaller."""
+        """Clients that read as much as they ask for are not closed, although their backlog does not become smaller."""
         stream_ids = count(3, 2)
 
         def read_and_ask() -> None:

@@ -29,7 +29,7 @@ class StopTests(MemoryClusterCase):
             self.failureResultOf(each, StoppedError)
 
     def test_other_calls(self) -> None:
-        """They may finish, and get the same status when the time is over."""
+        """Calls other than streams may finish, and are told that the server has stopped when the time is over."""
         locking = self.begin(self.channel().unary(LOCK, LOCK.request()))
         self.cluster.shut_down(1)
         self.assertNoResult(locking)

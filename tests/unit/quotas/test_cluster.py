@@ -74,7 +74,7 @@ class FirstQuotaTests(ClusterCase):
         self.assert_refused_for(f"m{self.third.member_id}")
 
     def test_a_member_that_is_down(self):
-        """It only holds up the first quota."""
+        """A member that is down prevents the first quota, but not later changes."""
         self.stop(self.third)
         self.assert_refused_for(f"m{self.third.member_id}")
         self.start(self.third)
@@ -185,7 +185,7 @@ class KeepingTests(ClusterCase):
         self.assert_enforced(self.third, 0)
 
     def test_a_missed_removal_can_be_repeated(self):
-        """It can be repeated at a member that no longer has the quota."""
+        """A removal that one member has missed can be repeated at a member that no longer has the quota."""
         removal = SetQuotaRequest(quota=Quota(prefix=b"a/"), lifted=["keys"])
         self.limit(0)
         self.install_snapshot_without_quotas(removal)

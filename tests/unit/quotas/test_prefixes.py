@@ -215,7 +215,7 @@ class TransactionTests(PrefixCase):
         self.assertIsInstance(self.error(txn(put(b"a/3"), put(b"a/3"))), DuplicateKeyError)
 
     def test_reading_an_old_revision(self):
-        """Such a transaction is proposed inside another one."""
+        """A transaction that reads an old revision is checked, although it is proposed inside another transaction."""
         old = pb.RangeRequest(key=b"a/1", revision=2)
         self.refused(txn(old, put(b"a/3")))
         response = self.member.answer("Txn", txn(old, put(b"a/1", 1)))
@@ -250,7 +250,7 @@ class InFlightTests(PrefixCase):
         self.passes(txn(delete(b"a/3"), put(b"a/1")), txn(delete(b"a/1"), put(b"a/3")))
 
     def test_a_put_that_waits_behind_a_delete(self):
-        """It would have replaced the key when it was checked. After the delete, it needs the key's room."""
+        """A put that waits behind a delete needs room for its key, although it replaced the key when it was checked."""
         self.limit(b"a/", keys=1)
         self.passes(put(b"a/k"))
         waiting = self.begin(put(b"a/k"))
@@ -301,7 +301,7 @@ class PermissionTests(PrefixCase):
         self.assertEqual(self.use(b"t/a/").refused, 0)
 
     def test_a_quota_that_includes_the_keys_of_others(self):
-        """Its prefix and its numbers are only told to those who may read all its keys."""
+        """A quota's prefix and numbers are only shown to users who may read all its keys."""
         self.limit(b"t/", keys=0)
         hidden = self.error(put(b"t/a/1"), "ann")
         self.assertIsInstance(hidden, QuotaExceededError)

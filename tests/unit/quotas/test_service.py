@@ -44,7 +44,7 @@ class ServiceTests(SynchronousTestCase):
         self.assertEqual((self.set(*LIMITS, prefix=b"a/").changed.quota, self.listed()), (Quota(prefix=b"a/"), []))
 
     def test_invalid_changes(self):
-        """They do not raise the feature level, and neither does the removal of a quota that does not exist."""
+        """Neither an invalid change nor the removal of a quota that does not exist raises the feature level."""
         for request in (
             change(keys=1),
             change(user="", reads=1),
@@ -82,7 +82,7 @@ class ServiceTests(SynchronousTestCase):
         self.assertEqual(([bool(each.sent) for each in calls], len(self.listed())), ([True, True, False, False], 2))
 
     def test_a_limit_of_a_later_release(self):
-        """It is not stored, because nothing would enforce it."""
+        """A limit that only a later release knows is not stored, because nothing would enforce it."""
         known = Quota(prefix=b"a", keys=1)
         later = Quota.FromString(known.SerializeToString() + b"\x78\x01")
         self.member.answer("Quotas/Set", SetQuotaRequest(quota=later))

@@ -136,7 +136,10 @@ class RateTests(UserCase):
             self.assertEqual(self.passed(name, request, count=1), expected, request)
 
     def test_an_idle_user_with_a_quota(self):
-        """It has a row, which is how a list learns that the quota of an administrator does not apply."""
+        """An idle user with a quota has a row.
+
+        That is how a list learns that the quota of an administrator does not apply.
+        """
         self.member.add_user("admin", EVERYTHING)
         self.member.answer("UserGrantRole", pb.AuthUserGrantRoleRequest(user="admin", role="root"), "root")
         self.member.answer("Quotas/Set", SetQuotaRequest(quota=Quota(user="admin", writes=1)), "root")

@@ -55,7 +55,7 @@ class ReadTests(SynchronousTestCase):
         return node
 
     def test_few_reads_go_to_all_voters(self) -> None:
-        """They need no timer, and never wait for a voter that has failed."""
+        """Infrequent reads ask all voters, so they need no timer, and never wait for a voter that has failed."""
         node = leader(1, 2, 3, busy_rounds=BUSY_ROUNDS)
         for _ in range(3):
             for _ in range(BUSY_ROUNDS - 1):
@@ -163,13 +163,16 @@ class WriteTests(SynchronousTestCase):
         self.assertEqual(receivers(sent(node)), [2, 3])
 
     def test_members_with_clients_get_everything_at_once(self) -> None:
-        """So do members of etcd and of earlier releases, whose answers look the same."""
+        """Members with clients get all messages at once.
+
+        So do members of etcd and of earlier releases, whose answers look the same.
+        """
         self.assertEqual(self.write(self.busy(())), [(2, 1), (3, 1), (2, 0), (3, 0)])
         self.assertEqual(self.write(self.busy((2,))), [(2, 1), (3, 1), (3, 0)])
         self.assertEqual(self.write(self.busy((3,))), [(2, 1), (2, 0)])
 
     def test_few_writes_are_not_held_back(self) -> None:
-        """Not even from members without clients."""
+        """Infrequent writes are not held back, even from members without clients."""
         node = self.busy()
         node.tick()
         node.tick()
@@ -232,7 +235,7 @@ class WriteTests(SynchronousTestCase):
 
 class FollowerTests(SynchronousTestCase):
     def test_answers_say_whether_it_has_clients(self) -> None:
-        """Its first client is reported at once, in an answer that confirms no read."""
+        """A follower reports its first client at once, in an answer that confirms no read."""
         node = follower(1, 2, 3)
         node.report_clients(False)
         node.step(Message(MessageType.HEARTBEAT, 1, 2, term=1, context=b"round 01"))

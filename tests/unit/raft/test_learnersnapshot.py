@@ -73,14 +73,14 @@ class SharingTests(SynchronousTestCase):
         self.assertIsNone(learnersnapshot.answer(node_of(3, ConfState(voters=(1, 3))), request))
 
     def test_learner_that_is_behind(self) -> None:
-        """It promises nothing, but commits what the voter has applied, if it has the same entry."""
+        """A lagging learner promises nothing, but commits what the voter has applied if it has the same entry."""
         for log_term, commit in ((1, 2), (2, 4)):
             learner = node_of(3)
             self.assertIsNone(learnersnapshot.answer(learner, replace(self.ask(), index=4, log_term=log_term)))
             self.assertEqual((learner.commit, learner.outbox.responses), (commit, []))
 
     def test_raft_ignores_the_request(self) -> None:
-        """That is what a learner of an earlier release does with it."""
+        """A plain Raft node ignores the request, as a learner of an earlier release does."""
         learner = node_of(3)
         learner.step(self.ask())
         self.assertFalse(learner.has_ready())

@@ -171,7 +171,7 @@ class SingleVoterTests(SynchronousTestCase):
         self.assertEqual(node.ready().read_states, [ReadState(1, b"r")])
 
     def test_learner_forgets_a_silent_leader(self) -> None:
-        """It does so only if that is configured, and follows the same leader again at its next message."""
+        """A learner forgets a silent leader only if that is configured, and follows it again at its next message."""
         for forgets in (False, True):
             node, heartbeat = make_node(2, learners=(1,), forgets_leader=forgets), MessageType.HEARTBEAT
             node.step(Message(heartbeat, 1, sender=2, term=1))

@@ -163,7 +163,7 @@ class HeartbeatTests(SynchronousTestCase):
         self.assertEqual(beat(leader(1, 2, 3)), b"")
 
     def test_a_follower_returns_the_context(self) -> None:
-        """It returns all bytes unchanged: a leader with etcd 3.7 reads a number of 8 bytes, and crashes on fewer."""
+        """A follower returns the context unchanged: a leader with etcd 3.7 reads 8 bytes, and crashes on fewer."""
         node = follower(1, 2, 3)
         for context in (b"", b"\x01", bytes(8), b"\0\x01\x02\x03\x04\x05\x06\xff"):
             node.step(Message(MessageType.HEARTBEAT, 1, 2, term=node.term, context=context))

@@ -64,7 +64,7 @@ class AskingTests(RecoveringNodeCase):
         self.assertEqual((self.recovering.term, self.recovering.vote), (3, 3))
 
     def test_does_not_campaign(self) -> None:
-        """Neither silence nor an offer makes it campaign, and it forwards nothing."""
+        """A recovering member campaigns neither after silence nor when it is told to, and it forwards nothing."""
         self.step(MessageType.HEARTBEAT, 2, term=2)
         self.assertTrue(self.recovering.has_leader)
         self.assertEqual(self.step(MessageType.PROPOSE, 3, entries=[LAST]), [])
@@ -74,7 +74,7 @@ class AskingTests(RecoveringNodeCase):
         self.assertFalse(self.recovering.has_leader)
 
     def test_entries(self) -> None:
-        """It asks for the log from its beginning, and acknowledges only entries before its own log."""
+        """A recovering member asks for the log from its beginning, and acknowledges only entries before its own log."""
         (answer,) = self.step(MessageType.APPEND, 2, term=2, log_term=2, index=4)
         self.assertIs(answer.type, MessageType.HEARTBEAT_RESPONSE)
         (answer,) = self.step(MessageType.APPEND, 2, term=2, log_term=2, index=4)
@@ -88,7 +88,10 @@ class AskingTests(RecoveringNodeCase):
         self.assertEqual((self.recovering.is_complete, self.recovering.beginning), (True, entries[:3]))
 
     def test_leader_that_counts_on_it(self) -> None:
-        """Such a leader is asked to hand over to a connected voter. If it does not, it gets a later term."""
+        """A leader that counts on the recovering member's log is asked to hand over to a connected voter.
+
+        If it does not, it gets a later term.
+        """
         for is_connected, successors in ((True, [3]), (False, [])):
             self.recovering = recovering_node(is_connected=is_connected)
             answers = []
@@ -105,7 +108,10 @@ class AskingTests(RecoveringNodeCase):
         self.assertEqual(self.recovering.term, 2)
 
     def test_snapshot_that_is_too_old(self) -> None:
-        """It stores entries until the leader has committed one of its term, and then asks again."""
+        """After a snapshot that is too old, the member stores entries, and later asks again.
+
+        It asks once the leader has committed an entry of its own term.
+        """
         self.assertTrue(self.recovering.accepts_snapshot(3))
         self.assertIs(self.recovering.mode, RecoveryMode.ASKING)
         for _ in range(2):
@@ -141,14 +147,17 @@ class LendingTests(RecoveringNodeCase):
         self.assertEqual([nodes[1].mode, nodes[2].mode], [RecoveryMode.ASKING, RecoveryMode.ASKING])
 
     def test_only_if_it_helps(self) -> None:
-        """It gives the others time to elect a leader, and cannot help a candidate whose log ends before its own."""
+        """A recovering member gives the others time to elect a leader before it lends its log.
+
+        It cannot help a candidate whose log ends before its own.
+        """
         self.assertIs(self.refuse(), RecoveryMode.ASKING)
         self.wait(LEADERLESS_TIMEOUTS)
         self.assertIs(self.refuse(index=2), RecoveryMode.ASKING)
         self.assertIs(self.refuse(), RecoveryMode.LENDING)
 
     def test_unknown_configuration(self) -> None:
-        """It does not campaign if the voters may have changed."""
+        """A recovering member does not campaign if the voters may have changed."""
         changed = recovering_node(last=LAST._replace(type=EntryType.CONF_CHANGE))
         joint = recovering_node(voters=VOTERS._replace(voters_outgoing=(1, 2)))
         for self.recovering in (changed, joint):

@@ -78,7 +78,7 @@ class LeaderHandoffTests(SynchronousTestCase):
         self.assertEqual((successors(node, 50, writing=(2, 3)), node.log.last_index), ([], 1))
 
     def test_it_hands_over_within_an_election_timeout(self) -> None:
-        """It passes over a member that is stuck, even if that one has the whole log."""
+        """A stuck leader hands over in time, and passes over a stuck member even if that member has the whole log."""
         node = self.stuck_leader(1, 2, 3)
         self.assertEqual(successors(node, ELECTION_TICKS, writing=(2, 3), stuck=(2,)), [3])
 
@@ -96,7 +96,7 @@ class LeaderHandoffTests(SynchronousTestCase):
         self.assertEqual(successors(node, ELECTION_TICKS, writing=(2, 3)), [2])
 
     def test_a_voter_that_waits_for_a_snapshot_counts(self) -> None:
-        """It can vote for the successor, which then sends it the snapshot."""
+        """A voter that waits for a snapshot can vote for the successor, which then sends it the snapshot."""
         node = leader(1, 2, 3)
         node.propose([DATA])
         acknowledge(node, 2, 2)
@@ -158,7 +158,7 @@ class ElectionTests(SynchronousTestCase):
             self.assertEqual(heartbeat_response(node).reject_hint, hint)
 
     def test_without_its_log_it_never_campaigns(self) -> None:
-        """It forgets a silent leader, and campaigns as soon as it has recovered."""
+        """A follower that cannot write forgets a silent leader, but campaigns only once it has recovered."""
         node = follower(1, 2, 3, pre_vote=False)
         node.report_stuck(StuckReason.WRITING)
         self.assertEqual((self.ticks_until_campaign(node), node.leader, node.term), (None, 0, 1))
@@ -220,7 +220,10 @@ class LimitTests(SynchronousTestCase):
         check()
 
     def test_a_follower_whose_disk_hangs(self) -> None:
-        """It drops appends, says so, and takes them again when it has written and applied the earlier ones."""
+        """A follower whose disk hangs drops appends, and says so.
+
+        It accepts them again when it has written and applied the earlier ones.
+        """
         node = follower(1, 2, 3)
         for _ in range(10):
             append(node)
@@ -252,7 +255,7 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual(node.log.last_index, 5)
 
     def test_a_leader_that_does_not_apply(self) -> None:
-        """It refuses proposals, but can still append the probe for its successor."""
+        """A leader that does not apply refuses proposals, but can still append the probe for its successor."""
         node = leader(1, 2, 3)
         node.report_applied(1)
         for _ in range(3):
@@ -273,7 +276,7 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual(kinds(sent_in(settle(node))), [(MessageType.APPEND, 2)])
 
     def test_a_stuck_member_gets_no_snapshot(self) -> None:
-        """It could not install it, and the leader would keep all later entries for it."""
+        """A stuck member gets no snapshot: it could not install one, and the leader would keep all later entries."""
         node = leader(1, 2, 3)
         node.connect(take_snapshot=lambda _: Snapshot(SnapshotMeta(2, 1, ConfState((1, 2, 3)))))
         node.propose([DATA])

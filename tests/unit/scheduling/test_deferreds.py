@@ -21,7 +21,7 @@ class DeferredGroupTests(SynchronousTestCase):
 
 class AllOfTests(SynchronousTestCase):
     def test_results(self) -> None:
-        """They are in the order of the Deferreds, whenever those fire."""
+        """The results are in the order of the Deferreds, whenever those fire."""
         late = Deferred()
         results = Deferred.fromCoroutine(all_of([late, succeed(2)]))
         late.callback(1)

@@ -111,13 +111,13 @@ class ScheduleTests(TaskCase):
         self.assertEqual(self.task.calls, ["check"])
 
     def test_a_check_that_asks_for_a_check(self) -> None:
-        """It causes no second call within the first."""
+        """A check that asks for a check causes no second call within the first."""
         self.task.action = self.task.check_now
         self.pass_intervals()
         self.assertEqual(self.task.checks, 1)
 
     def test_a_delay(self) -> None:
-        """It holds back all checks but no tick, and does not count as a success."""
+        """A delay holds back all checks but no tick, and does not count as a success."""
         self.task.action = raising(OSError("full"))
         self.pass_intervals()
         self.task.delay_checks(3 * INTERVAL_S)
@@ -145,7 +145,7 @@ class ErrorTests(TaskCase):
         self.assertEqual((len(self.task.failures), self.task.reports), (5, ["full", "gone", "full", "full"]))
 
     def test_the_default_report(self) -> None:
-        """It is an error with the task and the cause, without a traceback."""
+        """The default report logs an error with the task and the cause, without a traceback."""
         error = OSError("full")
         with capturedLogs() as events:
             PeriodicTask.report(self.task, error)
@@ -176,7 +176,7 @@ class ErrorTests(TaskCase):
         self.assertEqual((len(self.flushLoggedErrors(CancelledError)), self.task.is_failing), (1, True))
 
     def test_an_error_in_the_tick(self) -> None:
-        """It prevents no check, and is logged again only after a tick without it."""
+        """An error in the tick prevents no check, and is logged again only after a tick without an error."""
         broken = raising(ZeroDivisionError("a mistake"))
         for tick in (broken, broken, lambda: None, broken):
             self.patch(self.task, "tick", tick)
@@ -185,7 +185,7 @@ class ErrorTests(TaskCase):
         self.assertFalse(self.task.is_failing)
 
     def test_an_error_in_the_report(self) -> None:
-        """It is logged as a bug, and reaches neither the caller nor the loop."""
+        """An error in the report is logged as a bug, and reaches neither the caller nor the loop."""
         self.patch(self.task, "report", raising(ZeroDivisionError("a mistake")))
         self.task.action = raising(OSError("full"))
         self.successResultOf(self.task.check_now())
@@ -195,7 +195,10 @@ class ErrorTests(TaskCase):
 
 class StopTests(TaskCase):
     def test_stop(self) -> None:
-        """It cancels the call, which is no failure. Nothing is called afterwards, and the stop may be repeated."""
+        """A stop cancels the running call, which is not a failure.
+
+        Nothing is called afterwards, and the stop may be repeated.
+        """
         self.task.action = self.hang
         done = self.task.check_now()
         self.task.stopService()
@@ -206,7 +209,7 @@ class StopTests(TaskCase):
         self.assertEqual((self.cancelled, self.task.calls, self.task.failures), (1, ["check"], []))
 
     def test_a_call_that_waits_for_several_results(self) -> None:
-        """Its cancellation arrives as another kind of error, and is no failure either."""
+        """Cancelling a call that waits for several results is not a failure, although it raises another error."""
         self.task.action = lambda: gatherResults([self.hang(), self.hang()], consumeErrors=True)
         self.pass_intervals()
         self.task.stopService()
@@ -228,7 +231,7 @@ class StopTests(TaskCase):
         self.assertEqual(self.task.checks, 2)
 
     def test_a_last_check(self) -> None:
-        """It replaces the running call, ignores a delay, is waited for, and is made only once."""
+        """A last check replaces the running call, ignores a delay, is waited for, and is made only once."""
         self.task.action = self.hang
         self.pass_intervals()
         self.task.delay_checks(1000)
@@ -241,14 +244,14 @@ class StopTests(TaskCase):
         self.assertEqual(self.task.checks, 2)
 
     def test_a_second_stop_during_the_last_check(self) -> None:
-        """It does not cancel that check."""
+        """A second stop does not cancel the last check that the first stop has started."""
         self.task.action = self.hang
         stopped = self.task.stop_with_last_check(2.0)
         self.successResultOf(self.task.stop_with_last_check(2.0))
         self.assertNoResult(stopped)
 
     def test_a_last_check_that_hangs(self) -> None:
-        """It is cancelled at the limit, and the stop succeeds."""
+        """A last check that hangs is cancelled at the time limit, and the stop succeeds."""
         self.task.action = self.hang
         stopped = self.task.stop_with_last_check(2.0)
         self.clock.advance(2.0)
@@ -256,7 +259,7 @@ class StopTests(TaskCase):
         self.assertEqual((self.cancelled, self.task.failures), (1, []))
 
     def test_a_last_check_that_fails(self) -> None:
-        """It is reported, and the stop succeeds."""
+        """A last check that fails is reported, and the stop succeeds."""
         self.task.action = raising(OSError("full"))
         self.successResultOf(self.task.stop_with_last_check(2.0))
         self.assertEqual(self.task.reports, ["full"])

@@ -45,7 +45,7 @@ class BusyLeaderTests(WiredCase):
         return self.leading.member.wal.node.progress[follower.member_id].has_clients
 
     def test_followers_without_clients_catch_up_soon(self) -> None:
-        """They do not have to wait for a heartbeat."""
+        """Followers without clients catch up without waiting for a heartbeat."""
         for _ in range(5):
             self.assertLess(self.took_s(self.put), ROUND_TRIP_S)
         self.assertTrue(self.leading.member.wal.node.has_deferred)
@@ -66,7 +66,10 @@ class BusyLeaderTests(WiredCase):
                 self.run_for(0.3)
 
     def test_writes_survive_a_hanging_disk_of_either_follower(self) -> None:
-        """That follower still confirms reads, which must not make the leader count on it for writes."""
+        """Writes stay fast if the disk of either follower hangs.
+
+        That follower still confirms reads, which must not make the leader count on it for writes.
+        """
         for follower in self.followers():
             self.took_s(self.put)
             disk = follower.slow_disk()

@@ -136,7 +136,7 @@ class LeaderTests(StuckCase):
         self.assert_recovers()
 
     def test_its_database_hangs(self) -> None:
-        """It leads on while it can keep the changes in memory, and hands over when it cannot."""
+        """A leader whose database hangs leads while it can keep the changes in memory, and then hands over."""
         old, other, _ = self.started()
         old.slow_database()
         self.write(other, 3)
@@ -202,7 +202,7 @@ class SlowTests(StuckCase):
             self.assert_undisturbed(8, lambda: stations[0].put(b"k"))
 
     def test_a_large_entry(self) -> None:
-        """Its slices take many election timeouts."""
+        """The leader stays although the slices of a large entry take many election timeouts."""
         leader, *_ = self.started(size=SliceSize(1, 100), budget_s=0, pause_s=0.05)
         self.grant(leader, 1, 600)
         self.done(*[leader.put(b"%d" % number, lease=1) for number in range(100)])
@@ -213,7 +213,7 @@ class SlowTests(StuckCase):
         self.assert_undisturbed(4, lambda: self.assertFalse(answer.done))
 
     def test_a_large_transaction_of_the_database(self) -> None:
-        """It may take as long as its size explains."""
+        """A large transaction of the database may take as long as its size explains before the leader is replaced."""
         leader, *_ = self.started()
         self.patch(writebehind, "SLOWEST_BYTES_PER_S", 4000)
         leader.slow_database()
@@ -256,7 +256,7 @@ class SeveralTests(StuckCase):
         self.assert_recovers()
 
     def test_the_only_member(self) -> None:
-        """It keeps a limited number of bytes, and refuses or times out the rest."""
+        """A stuck single member keeps a limited number of bytes, and refuses or times out the other writes."""
         self.patch(proposals, "MAX_WAITING_BYTES", 3 * BACKLOG_BYTES)
         (only,) = self.started(1)
         self.grant(only, 1, 600)
@@ -342,7 +342,10 @@ class FollowerTests(StuckCase):
         self.check_left_behind(leader, stuck)
 
     def test_entries_that_change_nothing_do_not_fill_its_disk(self) -> None:
-        """They leave the backlog of the database empty, but the WAL cannot be truncated without the database."""
+        """Entries that change nothing do not fill the disk of a stuck follower.
+
+        They leave the backlog of the database empty, but the WAL cannot be truncated without the database.
+        """
         self.patch(walcompaction, "MAX_WAL_BYTES", 2 * BACKLOG_BYTES)
         leader, stuck, _ = self.started()
         self.refuse(stuck)

@@ -13,7 +13,10 @@ ME, CONNECTED, DOWN = 1, 2, 3
 
 class AskOthersTests(PlayedCase):
     def test_members_that_do_not_answer(self) -> None:
-        """They are left out. One that is down for days is not reported each time it is asked."""
+        """Members that do not answer are left out.
+
+        A member that is down for days is not reported each time it is asked.
+        """
         warnings = logged_warnings(self)
         self.play(started(ME), started(CONNECTED), started(DOWN))
         self.peers.active[CONNECTED] = START_S

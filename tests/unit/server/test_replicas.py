@@ -72,7 +72,7 @@ class ReplicaTests(WiredCase):
         self.assertRaises(ReplicaPromotionError, promoted_by, PeerReply(answer.status, {}, answer.body))
 
     def test_not_promoted_before_it_has_a_name(self) -> None:
-        """It has the whole log by then, and looks like any other learner."""
+        """A replica that has no name yet is not promoted, although it has the whole log and looks like any learner."""
         self.cluster(3, strict_reconfig_check="false")
         self.successResultOf(self.settled(self.leader().member.requests.proposer.change_members(learner(REPLICA))))
         replica = self.station(REPLICA, replica="true")
@@ -84,7 +84,10 @@ class ReplicaTests(WiredCase):
             self.failureResultOf(self.settled(self.changes(each).promote(REPLICA, lambda: True)), LearnerNotReadyError)
 
     def test_restart_without_the_option(self) -> None:
-        """It is a plain learner then, and can be promoted. As a voter, it cannot become a replica again."""
+        """A replica that restarts without the option is a plain learner, and can be promoted.
+
+        As a voter, it cannot become a replica again.
+        """
         leader, replica = self.with_replica(3)
         self.assertFalse(replica.member.is_plain_learner)
         self.successResultOf(self.restart(replica, replica="false"))
@@ -93,12 +96,12 @@ class ReplicaTests(WiredCase):
         self.failureResultOf(self.restart(replica, replica="true"), BootstrapError)
 
     def test_name_of_a_replica_needs_the_option(self) -> None:
-        """Otherwise a plain learner would be listed as a replica."""
+        """A replica's name is refused without the option, or a plain learner would be listed as a replica."""
         _, replica = self.with_replica(1)
         self.failureResultOf(self.restart(replica, replica="false", name="m@replica"), BootstrapError)
 
     def test_promoted_by_a_leader_that_knows_no_replicas(self) -> None:
-        """It still starts, because the cluster has no quorum without it."""
+        """A replica promoted by a leader that knows no replicas still starts: the cluster has no quorum without it."""
         leader, replica = self.with_replica(1)
         change = ConfChange(type=ConfChangeAddNode, node_id=REPLICA, context=promotion(REPLICA))
         self.successResultOf(self.settled(leader.member.requests.proposer.change_members(change)))
@@ -126,7 +129,10 @@ class ReplicaTests(WiredCase):
         self.assertTrue(leader.read().done)  # at once again
 
     def test_cut_off(self) -> None:
-        """It knows that it has no leader and confirms no read, while the others go on. Later it catches up."""
+        """An isolated replica knows that it has no leader and confirms no read, while the others continue.
+
+        Later it catches up.
+        """
         leader, replica = self.with_replica(3)
         self.wires.isolate(REPLICA)
         self.done(put := leader.put(b"k"), read := replica.read())

@@ -446,7 +446,7 @@ class SliceTests(SynchronousTestCase):
         self.store, self.lessor, self.executor = self.world.store, self.world.lessor, self.world.executor
 
     def test_keys_of_a_lease(self) -> None:
-        """They are deleted in their order, at one revision, which only the last step makes."""
+        """The keys of a lease are deleted in their order, at one revision, which only the last step creates."""
         self.world.flush()
         steps = self.executor.delete_keys(self.lessor.get(7).keys)
         self.assertEqual({(len(self.store.index), self.store.revision) for _ in steps}, {(10, 11)})
@@ -483,7 +483,7 @@ class SliceTests(SynchronousTestCase):
         self.assertTrue(TxnResponse.FromString(body).succeeded)
 
     def test_the_ranges_that_a_transaction_reads(self) -> None:
-        """They include its compares, both branches and inner transactions, but not what it writes."""
+        """The ranges that a transaction reads include compares, both branches and inner transactions, but no writes."""
         inner = TxnRequest(compare=[Compare(key=b"1", range_end=b"2")], success=[get(b"3")], failure=[get(b"4")])
         ranges = ranges_read(txn(put(b"0"), RequestOp(request_txn=inner)))
         self.assertEqual([(each.key, each.range_end) for each in ranges], [(b"1", b"2"), (b"3", b""), (b"4", b"")])
@@ -504,7 +504,7 @@ class SliceTests(SynchronousTestCase):
             self.assertFalse(self.executor.is_quick([small, *others]))
 
     def test_a_large_value(self) -> None:
-        """It is not copied until the steps of the response run, and is that of the request's revision."""
+        """A large value is not copied until the steps of the response run, and is that of the request's revision."""
         self.store.index.limit_bytes = 1 << 20
         self.world.send(PutRequest(key=b"0", value=bytes(SMALL_BYTES)))
         done = self.executor.range(RangeRequest(key=b"0"))

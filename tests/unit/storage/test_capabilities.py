@@ -45,7 +45,7 @@ class CapabilitiesTests(SynchronousTestCase):
         self.assertIn("is_fast", str(self.assertRaises(TypeError, declared_in, Attribute)))
 
     def test_plugin_that_inherits_from_a_protocol(self) -> None:
-        """It gets the defaults, and does not count as having those methods."""
+        """A plugin that inherits from a protocol gets the defaults, and does not count as having those methods."""
 
         class Plugin(MemoryBackend, SizedBackend):
             pass

@@ -321,7 +321,7 @@ class NameTests(DNSCase):
             self.assertEqual((response.rCode, response.answers, str(soa.name)), (code, [], "service.internal"), name)
 
     def test_sick_instance(self) -> None:
-        """It keeps only its own name, and only while its service has a passing instance."""
+        """A failing instance keeps only its own name, and only while its service has a passing instance."""
         self.sicken(self.primary)
         self.assertEqual((self.addresses(DB), self.ask(f"primary.{DB}").rCode), (["10.0.1.2"], dns.ENAME))
         self.assertEqual(self.addresses(f"10-0-1-1.{DB}"), ["10.0.1.1"])
@@ -350,7 +350,7 @@ class HostNameTests(DNSCase):
         self.cluster.pump()
 
     def test_one_name(self) -> None:
-        """It gets a CNAME, which is followed by the addresses of its target, also as SRV's additional record."""
+        """A single host name gets a CNAME, followed by the addresses of its target, also as SRV's additional record."""
         for kind, address in ((dns.A, "10.1.0.1"), (dns.AAAA, "fd00::a")):
             records = [(str(each.name), shown(each)) for each in self.ask(DB, kind).answers]
             self.assertEqual(records, [(DB, "a.example"), ("a.example", address)])
@@ -362,7 +362,10 @@ class HostNameTests(DNSCase):
         self.assertEqual(self.looked_up, ["a.example"])
 
     def test_several_hosts(self) -> None:
-        """They get addresses and no CNAME, as does a name without a dot. With no address, one is the CNAME."""
+        """Several hosts get addresses and no CNAME, as does a name without a dot.
+
+        If no host has an address, one of them is the CNAME.
+        """
         self.add(Instance("db", "b.example:5432"), Instance("db", "10.0.0.1:5432"), Instance("cache", "short"))
         self.add(Instance("far", "x.example"), Instance("far", "y.example"))
         self.assertEqual(self.addresses(DB), ["10.0.0.1", "10.1.0.1", "10.1.0.2"])
@@ -371,7 +374,10 @@ class HostNameTests(DNSCase):
         self.assertIn(self.addresses("far.service.internal"), (["x.example"], ["y.example"]))
 
     def test_names_in_the_domain(self) -> None:
-        """They are followed in the catalog, through its changes, and a loop adds nothing."""
+        """Host names in the agent's own domain are followed in the catalog, through its changes.
+
+        A loop adds nothing.
+        """
         self.add(Instance("one", "two.service.internal"), Instance("two", "one.service.internal"))
         self.assertEqual(self.addresses("one.service.internal"), [])
         self.add(Instance("two", f"v2.{WEB}"))
@@ -402,7 +408,7 @@ class HostNameTests(DNSCase):
         self.assertEqual((len(second), self.looked_up), (1, ["a.example"]))
 
     def test_hung_resolver(self) -> None:
-        """It delays only the first queries, and only so many look-ups run."""
+        """A hung resolver delays only the first queries, and the number of running look-ups is limited."""
         names = [f"h{number}.example" for number in range(2 * hosts.MAX_LOOK_UPS)]
         self.hung = {name: Deferred() for name in names}
         self.add(Instance("many", "10.0.0.1"), *(Instance("many", name) for name in names))

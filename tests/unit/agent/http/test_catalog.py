@@ -51,7 +51,7 @@ class SlowClientTests(ServedCatalogCase):
             self.assertTrue(json.loads(transport.value().partition(b"\r\n\r\n")[-1]))
 
     def test_pipelined_requests(self) -> None:
-        """They are not answered faster than the client reads, and a client that reads nothing is dropped."""
+        """Pipelined requests are not answered faster than the client reads. A client that reads nothing is dropped."""
         transport = self.send("/health", "/v1/catalog/services", "/health")
         self.assertEqual(transport.value().count(b" 200 OK"), 1)
         transport.producer.resumeProducing()
@@ -97,7 +97,7 @@ class HTTPTests(ServedCatalogCase):
         self.assertEqual(self.received(self.send("/prometheus", site=unread)), 503)
 
     def test_long_poll(self) -> None:
-        """It ends with a real change of its service or after its time, and at once if its index is old."""
+        """A long poll ends with a real change of its service or after its time, and at once if its index is old."""
         before = self.get("/services/web")
         short, long = (self.send(f"/services/web?index={before['index']}&wait={each}") for each in ("1s", "1m"))
         new = self.send("/services/db?index=0")
@@ -111,7 +111,7 @@ class HTTPTests(ServedCatalogCase):
         self.assertEqual(self.get(f"/services/web?index={before['index']}"), self.received(long))
 
     def test_long_poll_for_an_emptied_service(self) -> None:
-        """It ends when the last instance goes, and with the new index waits for the next one."""
+        """A long poll ends when the last instance goes. A poll with the new index waits for the next instance."""
         self.add(DB)
         waiting = self.send(f"/services/db?index={self.get('/services/db')['index']}")
         self.remove(DB)
@@ -145,7 +145,7 @@ class HTTPTests(ServedCatalogCase):
         self.assertEqual((self.get("/services"), len(self.get("/prometheus"))), ({"web": 4}, 3))
 
     def test_sick_instances(self) -> None:
-        """They are only in the answers that ask for them, with the reason."""
+        """Unhealthy instances are listed only if the request asks for them, and then with the reason."""
         self.sicken(DB, "<b>\ud800")
         disabled = Instance("web", "10.0.0.9:80")
         self.put(maintenance_key(disabled).decode(), '{"Reason": "new disk", "Since": "2026-01-01T00:00:00Z"}')

@@ -77,7 +77,7 @@ class ListTests(ConsulCase):
         self.assertEqual([status for status, _ in self.checks(A.host) + self.checks(B.host)], ["critical", "passing"])
 
     def test_output_that_is_not_unicode(self) -> None:
-        """One instance cannot make the lists fail."""
+        """An instance whose check output is not valid Unicode cannot make the lists fail."""
         self.change(registered(A, CheckResult("\ud800", False, "a\udcffb"), maintenance="\ud800"))
         self.assertEqual(self.checks(A.host), [("critical", "?"), ("critical", "a?b")])
 
@@ -156,7 +156,7 @@ class ListTests(ConsulCase):
         self.assertApproximates(int(response.fields["age"]), 60, 2)
 
     def test_age_after_a_quiet_time(self) -> None:
-        """It counts from the start of the outage, not from the last request."""
+        """The age of a stale response counts from the start of the outage, not from the last request."""
         self.cluster.advance(40)
         self.cluster.stop(1)
         self.cluster.advance(5)
@@ -194,7 +194,10 @@ class BlockingTests(ConsulCase):
         return woken
 
     def test_only_changes_of_the_list_count(self) -> None:
-        """That also holds while a service has no instances, and when it goes and comes back."""
+        """A blocking query ends only when its own list changes.
+
+        That also holds while a service has no instances, and when it goes and comes back.
+        """
         services, catalog, health, anything, critical = LISTS
         self.assertEqual(self.woken_by(registered(DB)), [services, anything])
         self.assertEqual(self.woken_by(registered(A, SICK)), [health, anything, critical])
@@ -237,7 +240,10 @@ class BlockingTests(ConsulCase):
             self.assertEqual(self.received(clients[0]).index, index)
 
     def test_index_of_another_process(self) -> None:
-        """It is answered at once, whether it is lower or higher, or was reached with as many changes."""
+        """A query with the index of another process is answered at once.
+
+        That holds whether the index is lower or higher, or was reached with as many changes.
+        """
         index = self.get(WEB).index
         for other in (1, index + 1, 2**64 - 1):
             self.assertEqual(self.get(f"{WEB}?index={other}").index, index)
@@ -248,7 +254,7 @@ class BlockingTests(ConsulCase):
         self.assertEqual(self.hosts(f"{WEB}?index={index}"), [A.host])
 
     def test_clients_share_a_watch(self) -> None:
-        """It serves those that stay, and ends when the last one has left."""
+        """A shared watch serves the clients that stay, and ends when the last client has left."""
         watches = []
         when_changed = self.catalog.when_changed
         self.patch(self.catalog, "when_changed", lambda name: watches.append(when_changed(name)) or watches[-1])

@@ -263,7 +263,10 @@ class BlockingTests(KeysCase):
         )
 
     def test_index_of_an_unused_prefix_rises_with_writes_elsewhere_but_wakes_nobody(self):
-        """Otherwise, each empty folder would delay Spring's refresh by 55 seconds."""
+        """The index of an unused prefix rises with writes elsewhere, but its blocking queries keep waiting.
+
+        Otherwise, each empty folder would delay Spring's refresh by 55 seconds.
+        """
         index = self.ask("c/a/?recurse").index
         waiting = self.block("c/a/?recurse")
         revision = self.put("c/b", "1")
@@ -293,7 +296,7 @@ class BlockingTests(KeysCase):
         self.assertEqual(self.received(waiting).json, ["c/a", "c/b"])
 
     def test_timeout_returns_the_index_of_the_client(self):
-        """That of another agent can be higher than this one's."""
+        """A query that times out returns the client's index, because another agent's index can be higher."""
         indexes = [self.ask("c/?recurse").index, self.put("elsewhere", "1")]
         waiting = [self.block("c/?recurse", index) for index in indexes]
         self.cluster.advance(65)

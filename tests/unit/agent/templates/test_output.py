@@ -102,7 +102,10 @@ class OutputTests(_Case):
         self.assertEqual(rules_of(self.path), before)
 
     def test_nor_can_the_file_be_written(self) -> None:
-        """Then it is replaced by one that gives nobody more, and that is reported."""
+        """A file whose ACL cannot be copied, and that cannot be overwritten either, is replaced.
+
+        The new file gives nobody more access, and the replacement is reported.
+        """
         said: list[str] = []
         os.setxattr(self.path, ACL, acl(user=4, group=0, mask=4))
         self.patch(output, "say", said.append)

@@ -129,7 +129,7 @@ class TemplateTests(_Case):
                 self.assertRaises(CommandError, self.render, f"{first}{{{{ service({arguments}) }}}}")
 
     def test_meta_and_weight(self) -> None:
-        """Both are attributes of an instance, and fields of its JSON."""
+        """``meta`` and ``weight`` are attributes of an instance, and fields of its JSON."""
         self.keys[b"services/db/1"] = Instance("db", "a:1", meta={"zone": "b"}, weight=3).encoded()
         self.assertEqual(self.render("{% set db = service('db')[0] %}{{ db.meta.zone }} {{ db.weight }}"), "b 3")
         (found,) = json.loads(self.render("{{ service('db') | json }}"))
@@ -240,7 +240,7 @@ class IncludeTests(_Case):
             self.assertEqual(self.render("{% set n = 1 %}\r\n  {% include 'part' %}\r\nb"), f"{expected}b")
 
     def test_block_on_lines_of_its_own(self) -> None:
-        """It gives whole lines, however the other file writes it."""
+        """A block on lines of its own gives whole lines, however the extending template writes it."""
         for block in ("{% block b %}{% endblock %}", "{%block b%}\nold\n{%endblock%}"):
             self.write("base", f"a\n{block}\nc\n")
             for body, expected in (("b", "b\n"), ("\nb\n", "b\n"), ("", "")):

@@ -21,7 +21,7 @@ class MemberHealthTests(SynchronousTestCase):
         self.facts = MemberHealth(self.member.member)
 
     def test_serving(self) -> None:
-        """Both checks succeed."""
+        """The linearizable and the serializable check succeed on a member that serves."""
         check = self.facts.linearizable_check()
         self.member.turn()
         self.successResultOf(check)
@@ -38,7 +38,7 @@ class MemberHealthTests(SynchronousTestCase):
         self.assertFalse(self.facts.has_leader)
 
     def test_stopped(self) -> None:
-        """Both checks fail."""
+        """The linearizable and the serializable check fail on a stopped member."""
         self.successResultOf(Deferred.fromCoroutine(self.member.member.stop()))
         self.failureResultOf(self.facts.linearizable_check(), StoppedError)
         self.failureResultOf(self.facts.serializable_check(), StoppedError)

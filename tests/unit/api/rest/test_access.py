@@ -62,7 +62,7 @@ class UserTests(RestCase):
             self.assertEqual((last["user"], last["result"]), ("ann", "PERMISSION_DENIED"))
 
     def test_wrong_credentials(self) -> None:
-        """They are not made up for by a certificate."""
+        """A request with wrong credentials is refused, even if it comes with a valid certificate."""
         self.assertEqual(set(self.statuses("own")), {401})
         wrong = ("Authorization: Bearer x", "Authorization: Basic !", "Authorization: Basic /zr/")
         for header in (basic("ann", "no"), basic("nobody"), basic(""), *wrong):
@@ -94,7 +94,7 @@ class UserTests(RestCase):
         self.assertEqual(self.put("/kv/own/a", b"", ANN).status, 200)
 
     def test_revocations(self) -> None:
-        """They end the user's polls and streams before the next change, but not an equal poll of another user."""
+        """Revocations end the user's polls and streams before the next change, but not another user's equal poll."""
         for name, request, status in (
             ("UserChangePassword", pb.AuthUserChangePasswordRequest(name="ann", password="new"), 401),
             ("UserRevokeRole", pb.AuthUserRevokeRoleRequest(name="ann", role="ann"), 403),
@@ -141,7 +141,7 @@ class ExpiredTokenTests(RestCase):
         return poll, stream
 
     def test_change(self) -> None:
-        """Both get the next change, also after a change of other users."""
+        """A poll and a stream whose token has expired get the next change, also after a change of other users."""
         poll, stream = self.begin()
         self.member.answer("RoleAdd", pb.AuthRoleAddRequest(name="new"), "root")
         self.http("PUT", "/kv/own/a", body=b"1", user="root")
@@ -186,7 +186,10 @@ class OriginTests(RestCase):
             self.assertEqual(self.get("/kv/", *headers).status, 200)
 
     def test_named_origin(self) -> None:
-        """It may send credentials, and read each header field and each error. Browsers leave out the default port."""
+        """A named origin may send credentials, and read each header field and each error.
+
+        Browsers leave out the default port.
+        """
         self.start(cors="https://App.example:443")
         page = ("Origin: https://app.example", "Sec-Fetch-Site: cross-site")
         preflight = self.http("OPTIONS", "/kv/a", *page)

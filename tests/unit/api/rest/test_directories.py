@@ -47,7 +47,7 @@ class DirectoryTests(RestCase):
         self.assertEqual(self.get("/kv/").json, {"keys": keys, "folders": [{"prefix_base64": "/y8="}], "more": False})
 
     def test_pages_have_one_revision(self) -> None:
-        """They list each entry once while everything is deleted, whatever the name of the directory."""
+        """The pages list each entry once while everything is deleted, whatever the name of the directory."""
         for prefix in ("d/", "../", "a b&c/", "no-slash"):
             entries = [f"{prefix}{name}" for name in ("a", "a/", "a0", "ab", "b/", "c +&")]
             self.write(*entries, f"{prefix}a/1", f"{prefix}a/2", f"{prefix}a/3/4")
@@ -90,7 +90,7 @@ class DirectoryTests(RestCase):
         self.assertLess(len(looked_at), 10)
 
     def test_tag(self) -> None:
-        """It changes with each key below the directory, and with no other."""
+        """A directory's entity tag changes with each key below the directory, and with no other key."""
         self.write("a/1", "a/2", "a/b/1")
         tags = [self.get("/kv/a/?limit=1").etag]
         for method, key in (("PUT", "a/2"), ("DELETE", "a/1"), ("PUT", "a/1"), ("PUT", "a/b/1"), ("DELETE", "a/b/1")):

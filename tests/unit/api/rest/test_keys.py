@@ -158,7 +158,7 @@ class ConditionTests(RestCase):
         self.assertEqual((won.status, lost.etag), (200, won.etag))
 
     def test_large_value_that_loses(self) -> None:
-        """It is answered at once, and keeps its connection."""
+        """A large PUT whose condition fails is answered at once, and keeps its connection."""
         lost = self.put("/kv/a", bytes(100_000), "If-Match: *")
         self.assertEqual((lost.status, lost.headers.get("connection")), (412, None))
 
@@ -244,7 +244,7 @@ class RefusalTests(RestCase):
         self.assert_problem(connection.response(), 503, "outcome-unknown")
 
     def test_client_disconnects(self) -> None:
-        """Its change is made and audited."""
+        """The change of a client that disconnects is still made and audited."""
         connection = self.connect("ann")
         connection.begin("PUT", "/kv/a?ttl=9", body=b"1")
         connection.close()

@@ -10,7 +10,7 @@ CREATE = "If-None-Match: *"
 
 class TTLTests(RestCase):
     def test_heartbeat(self) -> None:
-        """It keeps the key with one lease, and writes nothing to the log."""
+        """A heartbeat keeps the key alive with one lease, and writes nothing to the log."""
         first = self.put("/kv/a?ttl=5s", b"1")
         entries = self.member.node.log.last_index
         for _ in range(3):
@@ -24,12 +24,12 @@ class TTLTests(RestCase):
         self.assertEqual(self.put("/kv/a?ttl=5s", b"1").status, 201)
 
     def test_short_ttl(self) -> None:
-        """It is raised to the least one, and its heartbeat is recognised nevertheless."""
+        """A TTL that is too short is raised to the minimum, and its heartbeat is still recognised."""
         first, again = self.put("/kv/a?ttl=100ms"), self.put("/kv/a?ttl=100ms")
         self.assertEqual((first.headers["kv-ttl"], again.etag), (str(self.member.lessor.min_ttl_s), first.etag))
 
     def test_new_value(self) -> None:
-        """It renews the same lease."""
+        """Writing a new value with the same TTL renews the same lease."""
         lease = self.put("/kv/a?ttl=5", b"1").headers["kv-lease"]
         self.pass_time(4)
         self.put("/kv/a?ttl=5", b"2")
@@ -61,7 +61,7 @@ class TTLTests(RestCase):
         self.assertEqual(len(self.member.lessor), 2)
 
     def test_lease_of_another_client(self) -> None:
-        """It is neither renewed nor revoked."""
+        """The lease of another client is neither renewed nor revoked."""
         self.member.answer("LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=5))
         self.pass_time(3)
         for method, query in (("PUT", "?ttl=5"), ("PUT", ""), ("DELETE", "")):
@@ -82,7 +82,7 @@ class TTLTests(RestCase):
 
 class LockTests(RestCase):
     def test_contenders_do_not_prolong_it(self) -> None:
-        """Even with the same value they write nothing, and the holder that has expired learns that."""
+        """Contenders for a lock write nothing, even with the same value. A holder whose lock has expired is told so."""
         held = self.put("/kv/lock?ttl=5", b"", CREATE)
         entries = self.member.node.log.last_index
         self.pass_time(4)

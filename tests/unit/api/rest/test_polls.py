@@ -108,7 +108,10 @@ class PollTests(RestCase):
         self.assertEqual(waiting.response().body, b"2" * 10_000)
 
     def test_equal_polls_share_a_read(self) -> None:
-        """Also if the first of them has disconnected. Those above a client's share have a second read."""
+        """Equal polls share a read, even if the first has disconnected.
+
+        Polls above a client's share need a second read.
+        """
         tag = self.put("/kv/a").etag
         gone, *waiting = (self.poll("/kv/a", tag) for _ in range(250))
         gone.close()
@@ -141,7 +144,7 @@ class PollTests(RestCase):
         self.assert_nothing_waits()
 
     def test_few_read_at_a_time(self) -> None:
-        """Otherwise one answer of a slow quorum would let thousands go on in one turn."""
+        """Only a few polls read at a time, or one answer of a slow quorum would let thousands continue in one turn."""
         self.patch(polls, "_MAX_READS", 2)
         self.start(started(ME), started(0xB), started(0xC))
         waiting = [self.poll(f"/kv/{number}", wait="200ms") for number in range(5)]

@@ -70,7 +70,7 @@ class StreamTests(RestCase):
         self.assertEqual(late.send("GET", "/kv/a").status, 200)
 
     def test_quiet_stream(self) -> None:
-        """It is not silent, and its ID keeps up with the store."""
+        """A stream without changes gets heartbeats, whose ID keeps up with the store's revision."""
         quiet = self.stream("/kv/a")
         quiet.events()
         self.put("/kv/other")
@@ -89,7 +89,7 @@ class StreamTests(RestCase):
         self.assertEqual([each.data["key"] for each in slow.events()], [str(number) for number in range(20)])
 
     def test_large_value_is_encoded_once(self) -> None:
-        """Its text is shared by all streams."""
+        """The encoded text of a large value is shared by all streams."""
         streams = [self.stream("/kv/") for _ in range(5)]
         encoded, text_of = [], events._text_of
         self.patch(events, "_text_of", lambda *arguments: encoded.append(1) or text_of(*arguments))

@@ -16,7 +16,7 @@ class TransactionTests(RestCase):
         return self.http("POST", "/txn", body=json.dumps(body).encode())
 
     def test_operations(self) -> None:
-        """They run in order, at one revision."""
+        """The operations of a transaction run in order, at one revision."""
         self.put("/kv/d/1")
         self.put("/kv/d/2")
         then = [

@@ -41,7 +41,7 @@ class HealthServiceTests(SynchronousTestCase):
         self.assertEqual(self.status(call), HealthCheckResponse.SERVING)
 
     def test_a_member_that_is_stuck(self) -> None:
-        """It is NOT_SERVING. A watch gets each change once, until its client leaves."""
+        """A stuck member is NOT_SERVING. A watch gets each change once, until its client leaves."""
         watch = self.call("Watch", "")
         for is_serving in (True, False, False, True, False):
             self.is_serving = is_serving

@@ -74,7 +74,7 @@ class DeepRequestTests(SynchronousTestCase):
         self.assertEqual(self.member.node.log.last_index, last_index, name)
 
     def test_unknown_fields(self) -> None:
-        """They are refused: an entry that cannot be decoded stops all members."""
+        """Deeply nested unknown fields are refused, because an entry that cannot be decoded stops all members."""
         unknown = b"\x9b\x06" * 100 + b"\x9c\x06" * 100  # groups with the field number 99
         for name, request in (
             ("Put", pb.PutRequest(key=b"a")),
@@ -86,7 +86,10 @@ class DeepRequestTests(SynchronousTestCase):
             self.check_refused(name, request.SerializeToString() + unknown)
 
     def test_transactions(self) -> None:
-        """They are refused, too. One that reads an old revision is proposed inside another one."""
+        """Deeply nested transactions are refused.
+
+        A transaction that reads an old revision is proposed inside another one, so it has one more level.
+        """
         for revision, levels in ((0, 49), (1, 48)):
             get = pb.RequestOp(request_range=pb.RangeRequest(key=b"a", revision=revision))
             put = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
@@ -118,7 +121,10 @@ class UserTxnTests(SynchronousTestCase):
         return self.member.call("Txn", pb.TxnRequest(success=[put, get]), "ann")
 
     def test_forbidden(self) -> None:
-        """It is refused as soon as the member knows that it has all permissions, and is never in the log."""
+        """A forbidden transaction is refused once the member knows that its permissions are current.
+
+        It is never in the log.
+        """
         call = self.ask()
         self.assertFalse(call.done)
         self.member.confirm()

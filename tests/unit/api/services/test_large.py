@@ -103,7 +103,10 @@ class WorkTests(LargeCase):
             self.assertLess(large - small, 1_000, request)
 
     def test_a_write_that_reads_an_old_revision(self):
-        """It is proposed inside another transaction, but its response is neither joined nor decoded to unwrap it."""
+        """A write that reads an old revision is proposed inside another transaction.
+
+        Its response is neither joined nor decoded to unwrap it.
+        """
         self.start()
         self.answer("Put", pb.PutRequest(key=b"k0000", value=b"new"))
         old = pb.RequestOp(request_range=pb.RangeRequest(**ALL, revision=2))
@@ -221,7 +224,10 @@ class AtomicityTests(LargeCase):
         self.assertEqual(trash, [])
 
     def test_a_revocation_frees_only_the_chunks_that_it_replaces(self):
-        """Otherwise each small lease would cost a slice for each chunk of the store."""
+        """A revocation frees only the chunks that it replaces.
+
+        Otherwise each small lease would cost a slice for each chunk of the store.
+        """
         self.start(keys=1_000)
         self.answer("LeaseGrant", pb.LeaseGrantRequest(ID=8, TTL=100))
         self.answer("Txn", pb.TxnRequest(success=[put(b"z%d" % number, lease=8) for number in range(20)]))

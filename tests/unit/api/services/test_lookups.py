@@ -129,7 +129,7 @@ class LookupTests(SynchronousTestCase):
         self.assertEqual([type(call.error) for call in calls], [type(None), CompactedError, type(None)])
 
     def test_clients_that_leave(self) -> None:
-        """Their waiting queries are dropped, and the other reads are answered."""
+        """The waiting queries of clients that leave are dropped, and the other reads are answered."""
         self.patch(reader, "SHARED_QUERIES", 1)
         *leaving, staying = [self.read(each) for each in self.revisions]
         for call in leaving:

@@ -80,7 +80,7 @@ class HashTests(MaintenanceCase):
 
 class JobTests(MaintenanceCase):
     def test_jobs_do_not_pile_up_while_the_database_hangs(self) -> None:
-        """They count although their calls have ended, until the database answers."""
+        """Jobs count towards the limit until the database answers, even if their calls have ended."""
         self.patch(maintenance, "MAX_JOBS", 3)
         names = ("Hash", "HashKV", "Defragment")
         self.member.station.slow_database()

@@ -113,7 +113,7 @@ class WaitingTests(ReaderCase):
         self.assertLessEqual({type(call.error) for call in self.calls}, {PermissionDeniedError, UserEmptyError})
 
     def test_a_change_of_another_user(self) -> None:
-        """It does not make the reads fail."""
+        """A change of another user does not make the waiting reads fail."""
         self.start()
         self.add_ann()
         self.member.enable_auth()
@@ -123,7 +123,7 @@ class WaitingTests(ReaderCase):
         self.assertEqual([call.error for call in self.calls], [None] * len(READS))
 
     def test_waiting_reads_hold_nothing(self) -> None:
-        """They keep neither the index nor the rows of the revision at which they came."""
+        """Waiting reads keep neither the index nor the rows of the revision at which they arrived."""
         self.start()
         self.stall()
         revision = self.put(LAST, b"new")
@@ -149,7 +149,7 @@ class SizeTests(ReaderCase):
         self.assertEqual(index.get(LAST), self.member.store.index.get(LAST))
 
     def test_a_reservation_covers_the_response(self) -> None:
-        """That also holds for keys that only an old revision has, whose size is not known in advance."""
+        """A reservation covers the response, also for keys of an old revision, whose size is not known in advance."""
         self.start()
         for number in range(KEYS):
             revision = self.put(b"k%02d" % number, bytes(10_000))
@@ -318,7 +318,7 @@ class TransportTests(ReaderCase):
         self.assertEqual(min(client.server.flow.unsent_bytes for client in clients), 0)
 
     def test_many_reads_of_both_sizes(self) -> None:
-        """They wait for their client, before its connection would be closed for too many unread responses."""
+        """Small and large reads wait for their client before the connection would be closed for unread responses."""
         self.patch(readmemory, "SMALL_READ_BYTES", 30_000)
         self.patch(readmemory, "CONNECTION_BYTES", 1_000_000)
         self.put(b"small", bytes(10_000))

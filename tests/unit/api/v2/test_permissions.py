@@ -87,7 +87,10 @@ class RevocationTests(KeysCase):
             self.assertEqual((quorum.answers[0].status, self.store.hub.count), (401, 0))
 
     def test_a_write_that_is_applied_afterwards(self) -> None:
-        """It takes effect, but its response does not show what was written after the revocation."""
+        """A write that is applied after a revocation takes effect.
+
+        Its response does not show what was written after the revocation.
+        """
         for method, query, body, status in (
             ("PUT", "", b"value=mine", 200),
             ("PUT", "refresh=true&ttl=9", b"", 200),
@@ -108,7 +111,7 @@ class RevocationTests(KeysCase):
                 self.assertNotIn(b"secret", answer.body)
 
     def test_a_write_that_is_still_allowed(self) -> None:
-        """Its response has the previous value, whatever else has changed."""
+        """The response to a write that is still allowed has the previous value, whatever else has changed."""
         self.put("/2/enabled", "true")
         self.member.peers.silent = True
         writer = self.ask("PUT", "/a", "", b"value=mine")

@@ -132,7 +132,7 @@ class ForeignDataTests(_Case):
         self.start_twice()
 
     def test_our_database_anywhere(self) -> None:
-        """Nor is an SQLite file taken for the database of etcd."""
+        """An SQLite file is not taken for another program's database, even if it has the same path."""
         for name in ("member/snap/db", "snap/db", "raft/raft.db", "data.mdb"):
             self.put(name, b"SQLite format 3\0" + bytes(84))
         self.start_twice()

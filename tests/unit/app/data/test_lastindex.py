@@ -28,7 +28,7 @@ class LastIndexTests(SynchronousTestCase):
         self.assertEqual(len(warnings), 1)
 
     def test_a_failed_write_is_repeated(self) -> None:
-        """That happens even if the index has not changed since."""
+        """A failed write is repeated even if the index has not changed since."""
         self.directory.rmdir()
         self.clock.advance(INTERVAL_S)
         self.directory.mkdir()

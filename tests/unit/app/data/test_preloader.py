@@ -39,7 +39,7 @@ class KeyPreloaderTests(SynchronousTestCase):
         return preloader
 
     def test_updates(self) -> None:
-        """It reads without a pause until it has everything, and then at intervals, also after errors."""
+        """The preloader reads without a pause until it has everything, and then at intervals, also after errors."""
         replica = ScriptedReplica(False, False, True, ReplicaError("away"), False, True)
         self.start(replica, InlineWorker())
         self.assertEqual(len(replica.answers), 3)

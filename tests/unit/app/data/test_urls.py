@@ -265,7 +265,7 @@ class ThirdPartyTests(SynchronousTestCase):
         self.assertTrue(keeps_data("other:Place;secret"))
 
     def test_default_rules_for_urls(self) -> None:
-        """They apply to a plugin without such methods, to one that cannot be imported, and to an unknown scheme."""
+        """The default rules for URLs apply to a plugin without its own, a broken plugin, and an unknown scheme."""
         self.install("other = other_storage:plugin\nbroken = no_such_module:plugin", other_storage=PLUGIN)
         for scheme in ("other", "broken", "unknown"):
             url = f"{scheme}://me:secret@db/kv?token=secret&mode=fast"

@@ -81,7 +81,7 @@ class AuditLogTests(SynchronousTestCase):
         self.successResultOf(stopping)
 
     def test_search_sees_all_lines(self) -> None:
-        """That includes those that wait for an earlier write."""
+        """A search also finds lines that still wait for an earlier write."""
         service = self.start()
         service.write(LINE)
         service.write(b'{"time":"1970-01-01T00:00:10+00:00","user":"ann","method":"KV/Put","result":"OK","revision":7}')

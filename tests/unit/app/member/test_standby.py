@@ -57,7 +57,7 @@ class StandbyTests(SynchronousTestCase):
         self.assertEqual((self.waits, self.monitor.closed, self.clock.getDelayedCalls()), (0, True, []))
 
     def test_other_process_ends(self) -> None:
-        """This process waits as long as the other one has its locks, and takes over at the first check without them."""
+        """A standby waits while the other process has its locks, and takes over at the first check without them."""
         waiting = self.begin(BOTH)
         self.check(BOTH, 1000)
         self.assertNoResult(waiting)

@@ -41,5 +41,5 @@ class AdviceTests(SynchronousTestCase):
         self.assertIn("--initial-cluster=NAME1=PEER_URL1,", self.advice(1, 2, 3))
 
     def test_single_member(self) -> None:
-        """It needs no list of members."""
+        """The command for a single member has no list of members."""
         self.assertNotIn("--initial-cluster", self.advice(1))

@@ -49,7 +49,7 @@ class PassingErrorTests(RepairCase):
         self.assertFalse((machines[0].config.data_dir / MARKER_NAME).exists())
 
     def test_single_member(self) -> None:
-        """It outlasts wrong bytes, a disk that does not read, and an outage that begins during the examination."""
+        """A single member outlasts wrong bytes, an unreadable disk, and an outage that begins during the check."""
         machines = self.cluster(1, SHORT_LOG)
         self.outlast(machines, MALFORMED, 300)
         self.outlast(machines, UnreadableError("EIO"), 2 * repairer.TIMEOUT_S)
@@ -201,7 +201,7 @@ class DamageTests(RepairCase):
         self.assert_whole()
 
     def test_damaged_database_of_another_member(self) -> None:
-        """It is refused, and not replaced."""
+        """A corrupt database that belongs to another member is refused, and not replaced."""
         machine, other, _ = self.cluster(3, SHORT_LOG)
         self.stop(machine)
         self.stop(other)

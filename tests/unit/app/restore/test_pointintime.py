@@ -28,7 +28,7 @@ class PointInTimeTests(BackedUpCase):
         self.request = RestoreRequest(self.source, {"data-dir": str(self.data)})
 
     def test_restore(self):
-        """It creates an encrypted member at the newest point in time, and prints nothing."""
+        """``restore`` creates an encrypted member at the newest point in time, and prints nothing."""
         output = io.StringIO()
         for stream in ("stdout", "stderr"):
             self.patch(sys, stream, output)
@@ -50,7 +50,7 @@ class PointInTimeTests(BackedUpCase):
         self.assertRaises(DataDirectoryError, restore, self.request)
 
     def test_verify(self):
-        """It loads the data at the requested point in time, and leaves no files."""
+        """``verify`` loads the data at the requested point in time, and leaves no files."""
         self.data.mkdir()
         self.patch(tempfile, "tempdir", str(self.data))
         newest = verify(self.source)

@@ -91,7 +91,7 @@ class SavedKeysTests(ShippingCase):
         self.assertEqual(list(self.values(target, b"")), [b"a", b"a/1", b"a/2"])
 
     def test_history_of_a_snapshot(self):
-        """It has the states in a gap, before the first snapshot, and if only a file is given."""
+        """A snapshot's history provides the states in a gap, before the first snapshot, and if only a file is given."""
         snapshot = self.next_snapshot()
         shutil.rmtree(self.store / "changes")
         self.check_all_states()
@@ -121,7 +121,7 @@ class SavedKeysTests(ShippingCase):
             self.assertFalse(self.read(self.targets[2][1], location=location).state.warnings)
 
     def test_another_cluster(self):
-        """Its backups are read only if their series is named."""
+        """The backups of another cluster are read only if their series is named."""
         target = self.targets[0][1]
         (choice,) = self.assertRaises(AmbiguousError, self.read, target, other_cluster=7).candidates
         self.assertEqual(self.values(target, other_cluster=7, series=choice.series), FIRST)

@@ -198,7 +198,10 @@ class EncryptedTests(RestoreCase):
         self.assertIn("--bump-revision=600", self.said)
 
     def test_series_that_was_restored_from_this_one(self) -> None:
-        """Its CA and its revocations count. Those of another cluster in the same location do not."""
+        """The CA and the revocations of a series that was restored from this one count.
+
+        Those of another cluster in the same location do not.
+        """
         self.add_trust(self.member, authority(self.old), *self.known)
         self.add_snapshot(LATER_SERIES, time_s=5000)
         self.replace_authority(LATER_SERIES)
@@ -242,12 +245,15 @@ class EncryptedTests(RestoreCase):
         self.assert_trusts(self.restored(), self.new)
 
     def test_other_authority_in_the_data_directory(self) -> None:
-        """It is neither kept nor overwritten."""
+        """Another CA in the data directory is neither used nor overwritten: the restore is refused."""
         ensure_certificates(self.data / "pki")
         self.assertIn(str(self.data / "pki"), self.refusal())
 
     def test_old_member_in_the_data_directory(self) -> None:
-        """Its keys are revoked, so the member makes new ones, with certificates for the same hosts."""
+        """The keys of an old member in the data directory are revoked.
+
+        So the restored member creates new keys, with certificates for the same hosts.
+        """
         self.data.mkdir()
         self.member.rename(self.data / "pki")
         ensure_certificates(self.data / "pki", ["kv.example"])
@@ -260,7 +266,10 @@ class EncryptedTests(RestoreCase):
         )
 
     def test_several_members(self) -> None:
-        """They get equal registers, also once their own series exists. With unequal ones, they are another cluster."""
+        """Members that are restored one by one get equal registries, also once their own series exists.
+
+        With unequal registries, they are another cluster.
+        """
         self.add_trust(self.member, authority(self.old), *self.known)
         self.restored(*SEVERAL)
         first = self.stored, self.identity
@@ -285,7 +294,7 @@ class EncryptedTests(RestoreCase):
         self.assertIn(THIEF, register.revoked)
 
     def test_records_without_a_record_of_the_authority(self) -> None:
-        """They get their feature level, or nobody could revoke them."""
+        """Certificate records raise the feature level even without a record of the CA, or nobody could revoke them."""
         self.snapshot.unlink()
         self.add_snapshot(SERIES)
         self.add_trust(self.member, client(SHOP))
@@ -293,7 +302,10 @@ class EncryptedTests(RestoreCase):
         self.assertEqual(int(self.stored[FEATURE_LEVEL]), CERTIFICATE_REGISTRY)
 
     def test_root_of_an_earlier_restore(self) -> None:
-        """Its certificate is backed up once its key is deleted, and must not replace the new one."""
+        """The root certificate of an earlier restore does not replace the new one.
+
+        It is in the backups once its key has been deleted.
+        """
         (self.member / "root.crt").write_text("earlier")
         self.add_trust(self.member, authority(self.old))
         self.restored()
@@ -301,7 +313,7 @@ class EncryptedTests(RestoreCase):
         self.assertTrue(is_signed_by(root, self.old.certificate))
 
     def test_several_members_from_a_file(self) -> None:
-        """They get the CA, but may also be given the files of the old members afterwards."""
+        """Members that are restored from a file get the CA, but may also be given the old members' files afterwards."""
         register = self.restored(*SEVERAL, source=self.snapshot)
         self.assert_trusts(register, self.old)
         self.assertEqual(register.revoked, set())
@@ -313,7 +325,7 @@ class EncryptedTests(RestoreCase):
         self.assert_trusts(self.restored(), self.new)
 
     def test_start_command(self) -> None:
-        """It has the options that the member needs, and comes with the option for a mere copy."""
+        """The printed start command has the options that the member needs. The option for a mere copy is shown, too."""
         self.restored("--name=a", "--address=192.0.2.1")
         (line,) = [each for each in self.said.splitlines() if each.startswith("  twistedkv ")]
         expected = {"--name=a", "--address=192.0.2.1", f"--data-dir={self.data}", f"--backup-dir={self.store}"}
@@ -321,7 +333,10 @@ class EncryptedTests(RestoreCase):
         self.assertIn("--backup-dir= ", self.said)
 
     def test_verify(self) -> None:
-        """It reports on the data and the CA, and leaves no file. Damage fails it."""
+        """``snapshot verify`` reports on the data and the CA, and leaves no file.
+
+        It fails if the snapshot is corrupt.
+        """
         self.patch(tempfile, "tempdir", str(self.directory))
         self.replace_authority()
         command = ["snapshot", "verify", str(self.store), *self.keys]
@@ -386,7 +401,7 @@ class PlainTests(RestoreCase):
         self.assertFalse((self.data / "pki").exists())
 
     def test_given_authority(self) -> None:
-        """It has to be the current one, with its key. Its revoked keys are added."""
+        """The CA given with --ca has to be the current one, with its key. Its revoked keys are added."""
         later = self.replace_authority()
         needed = id_of(self.new.certificate)[:8]
         self.assertIn(needed, self.refusal(f"--ca={self.member}"))
@@ -439,7 +454,7 @@ class PlainTests(RestoreCase):
         self.assertIn(f"{file} is damaged", self.refusal())
 
     def test_certificates_made_by_hand(self) -> None:
-        """They come with the revoked keys of the directory that has the CA."""
+        """Certificates that are issued by hand come with the revoked keys of the directory that has the CA."""
         (self.member / "revoked").write_text(f"{THIEF}\n")
         issue_certificates(self.directory / "made", self.member)
         self.assertEqual((self.directory / "made" / "revoked").read_text(), f"{THIEF}\n")

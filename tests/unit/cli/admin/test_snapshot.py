@@ -280,7 +280,7 @@ class ExaminationTests(FileCase):
         self.assertEqual(self.run_command(*command, "--max-age=1d").exit_code, 0)
 
     def test_status_rejects_what_restore_rejects(self) -> None:
-        """That is a wrong or missing checksum, or a record that cannot be read in a file with a correct one."""
+        """``status`` and ``restore`` both reject a wrong or missing checksum, and a record that cannot be read."""
         data = self.file.read_bytes()
         wrong_lease = saved({**buckets(), b"lease": {b"1": b"\xff"}})
         for content in (data[:-1] + bytes([data[-1] ^ 1]), wrong_lease, data[:-32]):

@@ -54,7 +54,7 @@ class ArgumentTests(SynchronousTestCase):
         self.assertEqual(operation.paths, ["/txn", "/health", "/v3/kv/range", "/kv/?rev=3&start=a%2Fb"])
 
     def test_dot_segments(self) -> None:
-        """They name the same key or directory in a form that curl cannot clean."""
+        """Dot segments are escaped, so that the path names the same key or directory and curl cannot remove them."""
         (operation,) = _parse("/kv/a/../b?rev=1 /kv/a/./ /kv/a.b/..c /v2/keys/../a")
         self.assertEqual(operation.paths, ["/kv/a%2F%2E%2E%2Fb?rev=1", "/kv/a%2F%2E/", "/kv/a.b/..c", "/v2/keys/../a"])
 

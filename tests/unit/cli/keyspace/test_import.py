@@ -36,7 +36,10 @@ class DifferenceTests(ImportCase):
         return self.run_command("import", self.file(toml, "app.toml"), *flags).stderr
 
     def test_removed_item(self) -> None:
-        """It is named with and without a preview, and --prune deletes it in a way that can be taken back."""
+        """An item that the file no longer has is named with and without a preview.
+
+        --prune deletes the item in a way that can be reverted.
+        """
         self.put("app-eu/a", "1")
         self.said('admins = ["ann", "eve"]', "--to=app/", "--yes")
         before = self.data()
@@ -76,7 +79,7 @@ class DifferenceTests(ImportCase):
         self.assertIn("a/0", self.said("a = []", "--yes"))
 
     def test_prune_is_refused(self) -> None:
-        """It needs a folder, and a file with one of its keys."""
+        """--prune is refused unless the target is a folder, and the file has one of the folder's keys."""
         keys = {"app/a", "app-a", "/a", "सेवाa"}
         for key in keys:
             self.put(key, "1")
@@ -174,7 +177,7 @@ class ImportTests(ImportCase):
             self.assertEqual(self.data(), before)
 
     def test_taking_back_in_another_cluster(self) -> None:
-        """That command names the same cluster."""
+        """The printed command that reverts an import names the same cluster."""
         said = self.run_command("--endpoints=http://127.0.0.1:1", "import", self.file({"a": "1"}), "--yes").stderr
         self.assertIn("--endpoints=http://127.0.0.1:1", said)
 

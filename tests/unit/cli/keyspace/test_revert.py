@@ -37,7 +37,7 @@ class RevertTests(ChangeCase):
         self.assertEqual(self.tkv("revert", "--prefix", "/a/", f"--to={past}"), "Nothing to revert.\n")
 
     def test_dry_run(self) -> None:
-        """It shows the changes, succeeds, and changes nothing, even with --yes."""
+        """--dry-run shows the changes, succeeds, and changes nothing, even with --yes."""
         past = self.put("k", "old")
         self.put("k", "new")
         for flags in ((), ("--yes",)):
@@ -136,7 +136,10 @@ class RevertTests(ChangeCase):
         self.assertIn("--from-backup", self.refusal("revert", "a", "--to=2001-09-09T01:46:41Z").hint)
 
     def test_snapshot_of_etcd(self) -> None:
-        """It has revisions, but no times. However large the plan is, its values are not written to a file."""
+        """A snapshot of etcd has revisions, but no times.
+
+        However large the plan is, its values are not written to a file.
+        """
         file = Path(self.mktemp())
         file.write_bytes(saved(buckets()))
         self.put("created since", "x")

@@ -73,7 +73,7 @@ class QuotaCommandTests(MemoryCommandCase):
         self.call(methods.USER_GRANT_ROLE, AuthUserGrantRoleRequest(user="root", role="root"))
 
     def test_quota_of_root(self):
-        """One note says that root is exempt."""
+        """Setting a quota for root prints one note, which says that root is exempt."""
         self.add_root()
         notes = self.tkv_json("quota", "set", "--user=root", "--writes=1")["notes"]
         self.assertEqual(sum("root" in each for each in notes), 1)

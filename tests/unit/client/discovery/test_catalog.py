@@ -91,7 +91,7 @@ class ChangeTests(CatalogCase):
         self.assertEqual((self.passing(), self.passing(MAX_HOLD_S + 0.1)), ([], [1]))
 
     def test_index(self) -> None:
-        """It grows with each change that can be seen, even of a time or to no instances, and with no other."""
+        """A service's index grows with each visible change, even of a time or to no instances, and with no other."""
         self.follow()
         indexes = [self.catalog.index("web")]
         restart = partial(self.put, web(1).key.decode(), web(1).encoded().replace(b"2026", b"2027"))
@@ -192,7 +192,10 @@ class PermissionTests(CatalogCase):
         self.failureResultOf(self.begin(Catalog(self.channel()).__aenter__()), PermissionDeniedError)
 
     def test_statuses(self) -> None:
-        """It works without the statuses, says so once, seldom asks again, and follows a grant and a withdrawal."""
+        """Without permission to read the statuses, the catalog works, says so once, and seldom asks again.
+
+        It notices when the permission is granted, and when it is revoked.
+        """
         warnings, permission = logged_warnings(self), self.reading("service-status/web/")
         self.follow("web")
         self.assertEqual(self.passing(2.5 * PERMISSION_CHECK_S), [1])

@@ -368,7 +368,7 @@ class PermissionTests(Case):
             self.member.answer("RoleGrantPermission", request, "root")
 
     def test_no_permission(self) -> None:
-        """It is an error at the start if no service may be registered."""
+        """Registering fails at the start if the user may not register any service."""
         self.grant("service-status/")
         self.failureResultOf(self.begin(self.kv.register(WEB).__aenter__()), PermissionDeniedError)
 

@@ -78,7 +78,7 @@ class SchemaTests(SynchronousTestCase):
         return self.assertRaises(InvalidSettingsError, read, kind, values).problems
 
     def test_valid_values(self):
-        """Both kinds of class accept the same values, also with a byte order mark and a line break."""
+        """Dataclasses and pydantic models accept the same values, also with a byte order mark and a line break."""
         for annotation, text, expected in [
             (str, " a\nb ", " a\nb "),
             (str, "", ""),

@@ -61,7 +61,10 @@ class DeadServerTests(MemoryClusterCase):
         self.successResultOf(self.after(0.05, self.put(channel)))
 
     def test_death_while_connected(self):
-        """One call fails and names its server. No later one is sent on another connection that has died, too."""
+        """When connected servers die, one call fails and names its server.
+
+        No later call is sent on another dead connection.
+        """
         for timeout_s in TIMEOUTS_S:
             channel = self.connected_to_all([1, 2, 3], timeout_s=timeout_s)
             text = str(self.failureResultOf(self.after(timeout_s + 0.05, self.put(channel)), KVError).value)

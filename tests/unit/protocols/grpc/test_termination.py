@@ -185,7 +185,10 @@ class EndTests(SynchronousTestCase):
         self.assertTrue(client.server.closing)
 
     def test_go_away_resets_a_watch_that_is_not_read(self) -> None:
-        """Its status would never be sent. gRPC's clients report this reset as UNAVAILABLE."""
+        """An unread watch is reset, because its status would never be sent.
+
+        gRPC's clients report this reset as UNAVAILABLE.
+        """
         client = H2Client()
         client.auto_ack = False
         stream_id = client.open(WATCH)

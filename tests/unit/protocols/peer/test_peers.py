@@ -458,7 +458,7 @@ class RawStreamTests(NetworkCase):
         self.assertGreaterEqual(self.network.observers[1].failed_receives, 4)
 
     def test_messages_before_garbage_arrive(self) -> None:
-        """It does not matter whether they are read together with it."""
+        """Valid messages before malformed data are delivered, even if they are read together with that data."""
         valid = Message(HEARTBEAT, 1, 2, 9)
         socket = self.open(StreamKind.MESSAGES)
         socket.write(chunk(MessageEncoder().encode(valid) + b"\xff" * 16))

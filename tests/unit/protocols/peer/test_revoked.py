@@ -37,6 +37,6 @@ class RemovalTests(SynchronousTestCase):
         self.assertTrue(self.is_told(self.ours))
 
     def test_stranger(self) -> None:
-        """It believes neither a server from another CA, nor a member of another cluster with the same CA."""
+        """A member believes neither a server from another CA, nor a member of another cluster with the same CA."""
         self.assertFalse(self.is_told(ensure_certificates(self.mktemp(), ())))
         self.assertFalse(self.is_told(self.ours, CLUSTER + 1))

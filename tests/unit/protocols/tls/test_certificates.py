@@ -213,7 +213,10 @@ class RulesTests(SynchronousTestCase):
         self.assertEqual([len(message.context) for message in network.receivers[1].messages], [500_000])
 
     def test_address_is_refused(self) -> None:
-        """Both members log once what is wrong: the one that refuses how to solve it, the other one where to look."""
+        """Both members log once that an address is refused.
+
+        The refusing member says how to solve that, and the other one where to look.
+        """
         self.patch(origin, "check_origin", lambda *_: succeed(False))
         warnings = logged_warnings(self)
         self.connect(checks_origin=True).run(5)

@@ -157,7 +157,7 @@ class PasswordsTests(SynchronousTestCase):
             self.assertRegex(checked[-1].decode(), r"^\$2a\$04\$[.]{53}$")
 
     def test_the_hash_for_unknown_users_never_matches(self) -> None:
-        """It does not match even if it is stored as a user's hash."""
+        """The placeholder hash for unknown users does not match, even if it is stored as a user's hash."""
         self.patch(bcrypt, "checkpw", lambda password, against: True)
         self.assertFalse(self.right("u", b"pw", None))
         self.assertFalse(self.right("u", b"pw", "$2a$04$" + "." * 53))
@@ -243,7 +243,7 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual(self.passwords.waiting_bytes, 0)
 
     def test_callers_that_gave_up(self) -> None:
-        """Their passwords are not checked, so the next caller does not wait for that."""
+        """The passwords of callers that gave up are not checked, so the next caller does not wait for them."""
         checked: list[bytes] = []
         real = bcrypt.checkpw
         self.patch(bcrypt, "checkpw", lambda password, hashed: checked.append(password) or real(password, hashed))

@@ -46,7 +46,10 @@ class ArchiveTests(SynchronousTestCase):
         self.assertEqual((self.path / name).read_bytes(), b"data")
 
     def test_only_the_last_are_kept(self) -> None:
-        """Those of all members of the cluster count, and nothing else is deleted, not even what a user has packed."""
+        """Only the newest backups are kept, counting those of all members of the cluster.
+
+        Nothing else is deleted, not even a backup that a user has compressed.
+        """
         others = ["notes.txt", f"twistedkv-20200101T000000Z-r7-a-c1-{SERIES}.db.gz"]
         for name in others:
             (self.path / name).touch()
@@ -65,14 +68,17 @@ class ArchiveTests(SynchronousTestCase):
             self.assertRaises(ValueError, BACKUP_KEEP.parse, wrong)
 
     def test_a_file_that_cannot_be_deleted(self) -> None:
-        """It is reported, and the other old backups are deleted all the same."""
+        """A file that cannot be deleted is reported, and the other old backups are still deleted."""
         (self.path / f"twistedkv-20200101T000000Z-r7-a-c1-{SERIES}.db").mkdir()
         self.write(NOW_S)
         self.assertRaises(BackupError, self.write, NOW_S + 60, 1)
         self.assertEqual([each.taken_s for each in self.archive.backups()][1:], [NOW_S + 60])
 
     def test_a_directory_that_cannot_be_synced(self) -> None:
-        """That is normal for some file systems. After a real error, the old backup stays."""
+        """A directory that cannot be synced is normal for some file systems.
+
+        After a real error, the old backup stays.
+        """
         fsync, code = os.fsync, errno.EINVAL
 
         def fail(descriptor: int) -> None:
@@ -111,7 +117,7 @@ class ArchiveTests(SynchronousTestCase):
         self.assertLess(max(len(stored), *map(len, read)), 1.1 * (1 << 20))
 
     def test_the_location_decides_on_compression(self) -> None:
-        """Its name does not."""
+        """The backup location itself decides whether snapshots are compressed; the location's name does not."""
         for wants_compression, ending, unpack in ((True, ".db.gz", gzip.decompress), (False, ".db", bytes)):
             store = MemoryBackupStore(wants_compression)
             self.archive = BackupArchive(store, None)

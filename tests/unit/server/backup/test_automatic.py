@@ -153,7 +153,10 @@ class AutoBackupTests(WiredCase):
                 self.back_up(alone)
 
     def test_one_member_with_a_wrong_clock(self) -> None:
-        """It writes one more backup in each interval, and the others do not answer each with another one."""
+        """A member with a wrong clock writes one more backup in each interval.
+
+        The other members do not respond to each of these backups with another one.
+        """
         first, *_ = self.started()
         self.tasks[first.member_id].wall_s = lambda: self.clock.seconds() + 1000 * EVERY_S
         for _ in range(17):

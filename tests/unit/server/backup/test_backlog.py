@@ -35,7 +35,7 @@ class BacklogTests(SynchronousTestCase):
             return [entry.index for batch in batches for entry in batch.entries]
 
     def test_forgetting(self) -> None:
-        """It may end within a batch, and frees the memory."""
+        """Forgetting entries frees their memory, and may end within a batch."""
         self.add(2, entries=3)
         self.backlog.forget(4)
         self.assertEqual((self.indexes(), self.backlog.size_bytes), ([5, 6], 2000 - BATCH_BYTES))
@@ -43,7 +43,7 @@ class BacklogTests(SynchronousTestCase):
         self.assertEqual((bool(self.backlog), self.backlog.size_bytes, self.backlog.waiting_s(9)), (False, 0, 0))
 
     def test_where_a_piece_ends(self) -> None:
-        """It ends after its size, where the backups continue, or at a hole."""
+        """A segment ends after its size, where the backups continue, or at a gap in the entries."""
         self.add(7)
         self.last += 5
         self.add(1)
@@ -51,14 +51,14 @@ class BacklogTests(SynchronousTestCase):
         self.assertEqual(segments, [[1, 2, 3], [4, 5], [6, 7], [13]])
 
     def test_a_failed_write(self) -> None:
-        """Its entries stay."""
+        """The entries of a failed write stay in the backlog."""
         self.add(2)
         with contextlib.suppress(OSError), self.backlog.writing(LIMIT_BYTES, None):
             raise OSError
         self.assertEqual(self.write(), [1, 2])
 
     def test_the_oldest_are_dropped(self) -> None:
-        """That happens as soon as the limit is exceeded, and their age still counts."""
+        """The oldest entries are dropped as soon as the limit is exceeded, and their age still counts."""
         self.backlog.set_time(1.0)
         self.add(1)
         self.backlog.set_time(5.0)
@@ -68,14 +68,14 @@ class BacklogTests(SynchronousTestCase):
         self.assertEqual((self.indexes(), self.backlog.waiting_s(7.0)), (list(range(3, 12)), 6.0))
 
     def test_a_batch_above_the_limit(self) -> None:
-        """Its end is kept, even if that is a single entry above the limit."""
+        """The end of a batch above the limit is kept, even if that is a single entry above the limit."""
         self.add(entries=100)
         self.assertEqual(self.indexes(), list(range(89, 101)))
         self.add(data_bytes=2 * LIMIT_BYTES)
         self.assertEqual(self.indexes(), [101])
 
     def test_a_write_that_hangs(self) -> None:
-        """Its entries take memory, so later ones are dropped in their place."""
+        """The entries of a write that hangs take memory, so later entries are dropped in their place."""
         self.add(4)
         with self.backlog.writing(LIMIT_BYTES, None):
             self.add(16)

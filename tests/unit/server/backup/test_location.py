@@ -44,14 +44,14 @@ class LocationTests(SynchronousTestCase):
             self.assertEqual(self.meanings(url), ["", ""], url)
 
     def test_a_prefix_that_ends_like_a_snapshot(self) -> None:
-        """It is a location if it has backups."""
+        """A prefix that ends like the name of a snapshot is a location if it has backups."""
         for url in ("s3://b/etcd.db", "s3://b/a/etcd.gz"):
             self.add_backup(url)
             self.assertEqual(self.meanings(url), ["", ""], url)
             self.assertIs(locate(url, wants_store=False).store, self.store(url))
 
     def test_an_object(self) -> None:
-        """It is a single snapshot, also for a command that needs a location, which then refuses it."""
+        """An object is a single snapshot, also for a command that needs a location, which then refuses it."""
         self.store("s3://b/a").objects["etcd.db"] = b""
         self.assertEqual(self.meanings("s3://b/a/etcd.db"), ["etcd.db", "etcd.db"])
         self.assertIs(locate("s3://b/a/etcd.db", wants_store=False).store, self.store("s3://b/a"))

@@ -45,7 +45,7 @@ class OutageTests(ShippingCase):
         return time, state
 
     def test_one_member_outlasts_an_outage(self) -> None:
-        """It ships the changes that the others lost with their memory."""
+        """A member that outlasts an outage ships the changes that the other members lost when they crashed."""
         time, state = self.outage_with_crashes(2)
         self.assertEqual(self.restored("--at", time), state)
 

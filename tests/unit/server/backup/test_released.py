@@ -44,7 +44,7 @@ class ReleasedTests(SynchronousTestCase):
         return [row.value for row in backend.scan(0, last_of(MAX_MAIN), 100) if row.key == b"a"], found.is_vague
 
     def test_moments(self) -> None:
-        """They are found by time, revision and index, and a time that is not exact is recognized."""
+        """Points in time are found by time, revision and index, and a time that is not exact is recognized."""
         self.assertEqual(self.restored(RestoreTarget()), (VALUES, False))
         self.assertEqual(self.restored(RestoreTarget(time_ms=BEGAN_MS + 13_000)), (VALUES[:1], False))
         self.assertEqual(self.restored(RestoreTarget(time_ms=BEGAN_MS + 26_000)), (VALUES[:2], True))
@@ -66,7 +66,7 @@ class ReleasedTests(SynchronousTestCase):
             self.assertEqual(gzip.decompress(ours.objects[name]), gzip.decompress(self.store.objects[name]))
 
     def test_snapshots_are_named_alike(self) -> None:
-        """So are their bases."""
+        """Snapshots and their bases get the same names as in the release."""
         ours = MemoryBackupStore(wants_compression=False)
         began_s = BEGAN_MS / 1000
         BackupArchive(ours, None).add(PendingSnapshot(began_s, began_s + 0.0205, 1, 3, 1, 9, SERIES), [])

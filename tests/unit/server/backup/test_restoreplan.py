@@ -66,7 +66,10 @@ class TimeTests(ChoiceCase):
         self.assertEqual(self.index_at(26), 6)
 
     def test_a_time_that_was_shown_twice(self) -> None:
-        """Both states are offered. Times before and after the confusion need no question."""
+        """For a time that the clock showed twice, both states are offered.
+
+        Earlier and later times are not ambiguous.
+        """
         self.snapshot(0)
         for times in ((5, 10), (320,), (30, 40), (400, 410)):
             self.piece(*times)
@@ -98,7 +101,7 @@ class TimeTests(ChoiceCase):
         self.assertEqual(choose(self.archive, RestoreTarget()).time_ms, at(40).time_ms)
 
     def test_members_that_differ_a_little(self) -> None:
-        """That is no reason to ask, and neither is a change that was shipped late without an exact time."""
+        """Clocks that differ a little make no time ambiguous, nor does a change shipped late without an exact time."""
         self.snapshot(0)
         self.piece(10.4)
         self.piece(10.1, 15)
@@ -168,7 +171,7 @@ class SeriesTests(ChoiceCase):
             return sorted(each.series for each in error.candidates)
 
     def test_an_unrelated_series(self) -> None:
-        """It never wins by being later, or by having more changes."""
+        """An unrelated series is never preferred for being later, or for having more changes."""
         self.snapshot(100, B)
         self.assertEqual([self.meant(each) for each in (RestoreTarget(), at(200), at(50))], [[A, B], [A, B], [A]])
         self.assertRaises(AmbiguousError, newest_snapshot, self.archive)
@@ -186,14 +189,14 @@ class SeriesTests(ChoiceCase):
         )
 
     def test_a_restore_of_an_earlier_moment(self) -> None:
-        """It takes the place of the original once it is used."""
+        """A series that was restored from an earlier moment takes the place of the original once it is used."""
         self.restore(B, A, 2, 100)
         self.assertEqual(self.meant(RestoreTarget()), [A, B])
         self.piece(110, series=B)
         self.assertEqual(self.meant(RestoreTarget()), [B])
 
     def test_a_trial_beside_the_original(self) -> None:
-        """It does not take the place of a cluster that has gone on, with or without changes."""
+        """A trial restore does not take the place of a cluster that has continued, with or without changes."""
         self.restore(B, A, 3, 100)
         self.piece(300, series=B)
         self.snapshot(200)

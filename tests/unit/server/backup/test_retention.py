@@ -39,7 +39,7 @@ class WrongClockTests(SynchronousTestCase):
         self.assertTrue(span.snapshots and span.start.last <= first and span.end.last == self.last, span)
 
     def test_one_start(self) -> None:
-        """Its backup displaces no changes, and no more snapshots than any other backup."""
+        """A backup taken with a wrong clock displaces no changes, and no more snapshots than any other backup."""
         for offset_s in OFFSETS_S:
             self.begin("4")
             for hour in range(4):
@@ -48,7 +48,7 @@ class WrongClockTests(SynchronousTestCase):
             self.assert_restorable(2)
 
     def test_one_member_for_a_day(self) -> None:
-        """Its additional backups do not shorten the history, and go when their turn has come."""
+        """The additional backups of a member with a wrong clock do not shorten the history, and are deleted in turn."""
         for offset_s in (-400 * DAY_S, 400 * DAY_S):
             self.begin("4,6h")
             right = [self.back_up(hour * HOUR_S) for hour in range(6)]

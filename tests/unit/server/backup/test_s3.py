@@ -66,7 +66,7 @@ class BucketTests(SynchronousTestCase):
         self.assertIn("CERTIFICATE_VERIFY_FAILED", str(self.assertRaises(BackupError, self.bucket.names)))
 
     def test_keys_that_were_replaced(self) -> None:
-        """They are read again after the server has refused the former ones."""
+        """The access keys are read again after the server has refused the former ones."""
         self.refuse(400, b"ExpiredToken")
         self.assertRaises(BackupError, self.bucket.names)
         self.write_key("second")
@@ -74,7 +74,7 @@ class BucketTests(SynchronousTestCase):
         self.assertIn("=second/", self.signature)
 
     def test_keys_that_have_expired(self) -> None:
-        """That is an error of the backup, although boto3 has no class for it."""
+        """Expired access keys raise BackupError, although boto3 has no class for that error."""
         os.environ.update(AWS_ACCESS_KEY_ID="a", AWS_SECRET_ACCESS_KEY="b", AWS_CREDENTIAL_EXPIRATION="2020-01-01T00Z")
         self.assertIn("expired", str(self.assertRaises(BackupError, self.bucket.names)))
 
@@ -96,7 +96,7 @@ class BucketTests(SynchronousTestCase):
         self.assertIn("AccessDenied", str(self.assertRaises(BackupError, self.bucket.write, "new", [bytes(7 << 20)])))
 
     def test_prefixes(self) -> None:
-        """Those that a server may take for another one are refused."""
+        """A prefix that a server may take for another prefix is refused."""
         for prefix in ("/kv", "a//b", "./kv", "a/../b"):
             self.assertRaises(BackupError, S3Store, f"s3://backups/{prefix}")
         self.assertEqual(str(S3Store("s3://backups/a.b/..c/")), "s3://backups/a.b/..c")
@@ -116,7 +116,10 @@ class UploadTests(SynchronousTestCase):
         return {"UploadId": "upload", "ETag": "tag"}
 
     def test_all_parts_but_the_last_have_the_same_size(self) -> None:
-        """That holds however the data arrives, and the last part is neither empty nor larger."""
+        """All parts but the last have the same size, however the data arrives.
+
+        The last part is neither empty nor larger.
+        """
         for sizes in ([7, 7, 7, 7, 1], [35], [10, 10], [10, 0, 1], [9, 22, 0], [1] * 30):
             self.requests.clear()
             pieces = [os.urandom(size) for size in sizes]

@@ -156,7 +156,10 @@ class ShippingTests(ShippingCase):
             self.assertEqual(self.restored(), self.state())
 
     def test_the_cluster_version(self) -> None:
-        """It decides on transactions that read a future revision, although snapshots hide it from etcd."""
+        """A restore applies transactions that read a future revision according to the cluster version.
+
+        That holds although snapshots hide the version from etcd.
+        """
         for version, revision in (("3.6.0", 2), ("3.7.0", 1)):
             self.directory = Path(self.mktemp()) / version
             (alone,) = self.cluster(1, backup_dir=str(self.store), **OPTIONS)
@@ -207,7 +210,10 @@ class ShippingTests(ShippingCase):
         self.assertEqual((self.restored(), len(self.spans())), (self.state(), 2))
 
     def test_a_series_that_is_replaced_during_a_backup(self) -> None:
-        """That is usual at the first start. The snapshot of the new series does not appear without its link."""
+        """If the series is replaced during a backup, the new series' snapshot does not appear without its link.
+
+        Such a replacement is usual at the first start.
+        """
         leader = self.started(1, backup_every="1m")
         _, backup = self.tasks[leader.member_id]
         backup.worker.held = True
@@ -236,7 +242,7 @@ class ShippingTests(ShippingCase):
         self.assertEqual(self.restored(), state)
 
     def test_a_restored_member_knows_its_parent(self) -> None:
-        """It records that in the location, so that the next restore need not ask."""
+        """A restored member records its parent series in the location, so that the next restore need not ask."""
         self.started(1)
         self.put(3, 11.0)
         (old,) = self.spans()
@@ -263,7 +269,7 @@ class ShippingTests(ShippingCase):
         self.assertIn("3h before", self.restore("--at", later.isoformat()).output)
 
     def test_an_entry_that_is_committed_after_a_restart(self) -> None:
-        """It is not restored for the time at which it was only in one member's log."""
+        """An entry that is committed after a restart is not restored for the time when only one member's log had it."""
         leader = self.started()
         self.put(1, 14.0)
         state, followers = self.state(), self.followers()
@@ -321,7 +327,10 @@ class ShippingTests(ShippingCase):
         self.assertEqual((b"the-token" in content, b"like a login" in content), (False, True))
 
     def test_snapshots_of_an_earlier_release(self) -> None:
-        """They have no base, so they do not take the place of those from which changes can be restored."""
+        """Snapshots of an earlier release do not displace those from which changes can be restored.
+
+        The earlier release's snapshots have no base.
+        """
         self.started(1, backup_every="2m")
         self.put(1, 11.0)
         for base in self.store.glob("changes/*/base-*"):
@@ -397,7 +406,10 @@ class MemoryBackupStoreTests(WiredCase):
             self.assert_restores(index)
 
     def test_a_write_that_hangs(self) -> None:
-        """Its entries count towards the limit. When it ends, they can be restored, and a snapshot ends the gap."""
+        """The entries of a write that hangs count towards the limit.
+
+        When the write ends, they can be restored, and a snapshot ends the gap.
+        """
         thread = self.shipper.worker
         thread.held = True
         self.put(5)

@@ -49,7 +49,7 @@ class TrustBackupTests(WiredCase):
         return {each.issued.key for each in self.stored().records.values() if each.issued.is_revoked}
 
     def test_changes_arrive_within_seconds(self) -> None:
-        """That is a new key of a CA, also before the register knows it, and a revocation."""
+        """A new key of a CA, even before the registry knows it, and a revocation are backed up within seconds."""
         (self.pki / "ca.key").write_text("secret")
         self.run_for(SOON_S)
         self.assertEqual(self.stored().files, {"ca.key": "secret"})
@@ -96,7 +96,7 @@ class TrustBackupTests(WiredCase):
         self.assertEqual(self.revoked(), {"thief"})
 
     def test_file_that_was_deleted(self) -> None:
-        """It is written again."""
+        """A file that was deleted from the location is written again."""
         self.patch(trust, "RECHECK_S", SOON_S)
         self.store.objects.clear()
         self.run_for(2 * SOON_S)
@@ -111,7 +111,7 @@ class TrustBackupTests(WiredCase):
         self.assertEqual(self.revoked(), {"thief"})
 
     def test_files_of_removed_members(self) -> None:
-        """They are deleted, unless they are later."""
+        """The files of removed members are deleted, unless they are newer."""
         earlier, later = TrustFile(1, 0xDEAD, SERIES), TrustFile(10**6, 0xDEAD, SERIES)
         for file in (earlier, later):
             write_trust(self.archive, file, TrustCopy({}, {}))

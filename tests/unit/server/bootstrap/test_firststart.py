@@ -269,7 +269,7 @@ class ExistingClusterTests(_Case):
         self.assert_quiet()
 
     def test_tls(self) -> None:
-        """It works over TLS, and answers from a member with a disallowed certificate name are ignored."""
+        """Joining works over TLS, and answers from a member with a disallowed certificate name are ignored."""
         made = ensure_certificates(self.mktemp())
         config = TLSConfig(str(made.peer.certificate), str(made.peer.key), str(made.ca.certificate), True)
         reactor = self.network.reactor

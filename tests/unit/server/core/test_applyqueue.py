@@ -252,7 +252,7 @@ class ApplyQueueTests(SynchronousTestCase):
             self.assertEqual(self.store.batch.rows[-1].key, key)
 
     def test_a_decoded_v2_set(self) -> None:
-        """It is applied, counted and answered like one that is decoded first."""
+        """A v2 set that is already decoded is applied, counted and answered like one that must be decoded first."""
         for decoded in (None, ValueSet("/1/k", "decoded")):
             data = encode_entry(7, Request(Method="PUT", Path=b"/1/k", Val=b"v").SerializeToString())
             self.waiting.add(7, answer := RecordedResult(), 0.0, data, decoded)

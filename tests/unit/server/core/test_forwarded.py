@@ -28,7 +28,7 @@ class WithoutLeaderTests(RaftDriverCase):
         return [entry.data for message in sent for entry in message.entries]
 
     def test_they_follow_the_leadership(self) -> None:
-        """They go to the next leader in the order of their arrival, even those that it has sent itself."""
+        """The proposals go to the next leader in the order of their arrival, even those that it has sent itself."""
         self.forward(b"a")
         self.forward(b"b", sender=LEADER)
         self.assertEqual(self.passed_on(), [])
@@ -38,7 +38,7 @@ class WithoutLeaderTests(RaftDriverCase):
         self.assertEqual(self.passed_on(), [])
 
     def test_they_do_not_wait_for_the_disk(self) -> None:
-        """They are passed on while the member's vote is still being written."""
+        """The proposals are passed on while the member's vote is still being written."""
         self.station.slow_disk()
         self.forward(b"a")
         self.hear(MessageType.VOTE, index=3, log_term=1)
@@ -47,7 +47,7 @@ class WithoutLeaderTests(RaftDriverCase):
         self.assertEqual(self.passed_on(), [b"a"])
 
     def test_old_ones_are_dropped(self) -> None:
-        """They wait for two election timeouts, even if the process is suspended and misses its ticks."""
+        """Proposals are dropped after two election timeouts, even if the process is suspended and misses its ticks."""
         self.forward(b"too old")
         self.clock.advance(0.2)
         self.forward(b"in time")
@@ -56,7 +56,7 @@ class WithoutLeaderTests(RaftDriverCase):
         self.assertEqual(self.passed_on(), [b"in time"])
 
     def test_nobody_leads_for_long(self) -> None:
-        """Their memory is freed although nothing else happens."""
+        """If nobody leads for a long time, the proposals' memory is freed although nothing else happens."""
         self.forward(b"a")
         self.clock.pump([0.1] * 22)
         self.assertFalse(self.member.cluster.replication.forwarded.held)
@@ -72,7 +72,10 @@ class WithoutLeaderTests(RaftDriverCase):
         self.assertEqual(self.passed_on(), [b"abc", b"gh"])
 
     def test_a_membership_change(self) -> None:
-        """It waits until the leader's first entry is committed, because it would be ignored. Others do not wait."""
+        """A membership change waits until the leader's first entry is committed, because it would be ignored.
+
+        Other proposals do not wait.
+        """
         change = confchange.encode(learner(7))
         self.receive(change)
         self.forward(b"a")

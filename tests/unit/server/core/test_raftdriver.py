@@ -316,7 +316,7 @@ class AloneTests(RaftDriverCase):
         self.assertEqual(len(self.station.failures), 1)
 
     def test_a_failing_log_on_its_thread(self) -> None:
-        """This is also true if the log's own thread writes it."""
+        """A log that can no longer be written also stops the member if the log's own thread writes it."""
         worker = self.station.slow_disk()
         self.station.disk.broken = True
         put = self.station.put(b"k")

@@ -60,7 +60,7 @@ class ReadMemoryTests(SynchronousTestCase):
         self.assertTrue(all(map(runs, reads)))
 
     def test_a_read_that_is_larger_than_the_limit(self) -> None:
-        """One such read at a time runs beside the others."""
+        """Reads that are larger than the limit run one at a time, beside the other reads."""
         first, other, second = self.reserve(1_000 * MIB), self.reserve(100 * MIB), self.reserve(1_000 * MIB)
         self.assertEqual([runs(first), runs(other), runs(second)], [True, True, False])
         self.pool.release(first)
@@ -83,7 +83,7 @@ class ReadMemoryTests(SynchronousTestCase):
         self.assertEqual(sum(map(runs, reads)), CONNECTION_READS)
 
     def test_a_stalled_client_delays_only_itself(self) -> None:
-        """It keeps its responses for as long as nobody needs their memory, and goes on when it reads them."""
+        """A stalled client keeps its responses while nobody needs their memory, and continues once it reads them."""
         peer = connection()
         unread = [self.respond(self.reserve(15 * MIB, peer)) for _ in range(3)]
         waiting = self.reserve(15 * MIB, peer)

@@ -32,7 +32,7 @@ class MemoryTests(SynchronousTestCase):
         self.assertEqual(self.free(_MACHINE | files), 600)
 
     def test_container_with_the_first_version(self):
-        """It sees its own cgroup at the top, although its path is that on the host."""
+        """With cgroup v1, a container sees its own cgroup at the top, although its path is that on the host."""
         files = {
             "proc/self/cgroup": "5:cpu,cpuacct:/docker/1\n4:memory:/docker/1\n",
             "sys/fs/cgroup/memory/memory.limit_in_bytes": "1000\n",

@@ -31,7 +31,7 @@ class LinkTesterTests(SynchronousTestCase):
         return link.error
 
     def test_who_responds(self):
-        """It must be that member, or one that only tells the ID of the cluster, as etcd does."""
+        """The responder must be the expected member, or one that only tells the ID of the cluster, as etcd does."""
         self.assertEqual(self.error_after(PeerReply(200, {}, b"2")), "")
         self.assertEqual(self.error_after(_NOT_FOUND, PeerReply(200, {"x-etcd-cluster-id": "c"}, b"[]")), "")
         self.assertIn("member 3a", self.error_after(PeerReply(200, {}, b"3a")))

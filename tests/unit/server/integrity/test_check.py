@@ -46,7 +46,7 @@ class SQLiteCheckTests(SQLDamage, FaultCase):
         return SQLBackend(SQLite(make_url(self.url)))
 
     def test_it_changes_nothing(self) -> None:
-        """Neither the file nor its write-ahead log changes, even if a killed member has left one."""
+        """The check changes neither the file nor its write-ahead log, even if a killed member has left one."""
         copy = Path(f"{self.path}-copy")
         for ending in ("", "-wal"):  # as after a crash
             Path(f"{copy}{ending}").write_bytes(Path(f"{self.path}{ending}").read_bytes())

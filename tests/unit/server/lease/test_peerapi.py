@@ -81,7 +81,10 @@ class LeaseSiteTests(PlayedCase):
         self.assertEqual(self.of(self.time_to_live()), NOT_PRIMARY)
 
     def test_a_leader_that_is_behind(self) -> None:
-        """It renews the leases that it knows. Otherwise it waits up to a second to apply entries, as in etcd."""
+        """A leader that is behind renews the leases that it knows.
+
+        Otherwise it waits up to a second to apply entries, as in etcd.
+        """
         database = stall_applying(self)
         self.station.put(b"k")
         self.turn()

@@ -186,7 +186,7 @@ class EndedTests(PrimaryTestCase):
         self.assertNoResult(self.renewal)
 
     def test_it_is_gone_when_it_is_revoked(self) -> None:
-        """It is reported as missing only after its revocation, because its keys still exist until then."""
+        """An expired lease is reported as missing only after its revocation, because its keys exist until then."""
         self.clock.advance(0.5)
         self.assertNoResult(self.renewal)
         self.respond()

@@ -27,7 +27,7 @@ class TimeToLiveTests(SynchronousTestCase):
         self.assertEqual([len(LeaseTimeToLiveResponse.FromString(part).keys) for part in parts[2:]], [2, 1, 2, 2])
 
     def test_decoding(self) -> None:
-        """It takes several slices, and skips fields of later releases."""
+        """Decoding takes several slices, and skips fields of later releases."""
         self.assertGreater(len(list(decode_internal(ENCODED, TINY))), len(KEYS) / TINY.items)
         unknown = b"\x10\x81\x01" + b"\x19" + bytes(8) + b"\x25" + bytes(4) + b"\x2a\x01x"
         self.assertEqual(at_once(decode_internal(unknown + ENCODED, TINY)), (-7, -1, 60, KEYS))

@@ -72,7 +72,7 @@ class PathTests(PeerSiteCase):
         self.assertEqual(seen[1][1], ("/x/y/a b", b"body"))
 
     def test_a_failing_handler(self) -> None:
-        """Its exception is passed to the connection, which logs it and responds."""
+        """The exception of a failing handler is passed to the connection, which logs it and responds."""
 
         def broken(request: PeerRequest) -> Deferred[CompleteResponse]:
             raise LookupError("broken")

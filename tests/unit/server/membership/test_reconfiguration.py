@@ -173,7 +173,7 @@ class ChangeTests(ReconfigurationCase):
         self.assertEqual((removal.type, removal.node_id, removal.context), (ConfChangeRemoveNode, LEARNER, b""))
 
     def test_an_update_of_a_learner(self) -> None:
-        """It remains a learner; etcd's members take the flag from the entry."""
+        """An updated learner remains a learner; etcd's members take the flag from the entry."""
         changes = self.make([started(ME), learner(LEARNER)])
         self.assertTrue(self.outcome(changes.update(LEARNER, [NEW_URL]))[1].is_learner)
         self.assertEqual(self.changes()[0].context, b'{"id":9,"peerURLs":["http://new:2380"],"isLearner":true}')
@@ -322,7 +322,7 @@ class ForwardTests(ReconfigurationCase):
         self.failureResultOf(promoted, MemberNotFoundError)
 
     def test_this_member_becomes_leader(self) -> None:
-        """Then it promotes the learner itself."""
+        """A member that becomes the leader while it forwards a promotion promotes the learner itself."""
         promoted = self.promote()
         self.peers.take()[0].answer(500)
         self.lead()

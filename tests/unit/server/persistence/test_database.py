@@ -98,9 +98,10 @@ class StopTests(SynchronousTestCase):
         return backend.members
 
     def test_a_remote_database_is_closed(self) -> None:
-        """It is closed after the last write, so that it is not locked any more when the log is closed.
+        """A remote database is closed after the last write, so that it is no longer locked when the log is closed.
 
-        Others are closed once, by the process, because plugins for the first release need not allow a second call.
+        Other databases are closed once, by the process, because plugins for the first release need not allow a second
+        call.
         """
         remote = _Closed()
         remote.is_remote = True  # type: ignore[attr-defined]

@@ -65,7 +65,7 @@ class QuotaTests(SynchronousTestCase):
         self.assertFalse(self.quota.admits(400, RecordedResult()))
 
     def test_space_held_by_a_reader(self) -> None:
-        """It does not count, because it is released after the read, while the alarm would remain."""
+        """Space that a reader holds does not count: it is released after the read, while the alarm would remain."""
         self.size = Size(5_000, 500, held=4_500)
         self.clock.advance(1)
         self.assertTrue(self.quota.admits(399, RecordedResult()))

@@ -125,7 +125,7 @@ class SweeperTests(SynchronousTestCase):
         self.assertEqual(self.rows(), 27)
 
     def test_a_compaction_during_a_hold(self) -> None:
-        """Its rows are deleted after the release, unless the member stops first."""
+        """The rows of a compaction during a hold are deleted after the release, unless the member stops first."""
         self.sweeper.hold()
         self.store.compact(251)
         self.sweeper.sweep()

@@ -51,7 +51,7 @@ class CatchUpTests(WiredCase):
         self.assert_caught_up(snapshots=1)
 
     def test_interruption_after_the_installation(self) -> None:
-        """They are also kept if the follower falls behind again, soon after it has installed the snapshot."""
+        """The entries after a snapshot are kept if the follower falls behind again soon after it has installed it."""
         self.assert_caught_up(snapshots=1)
         self.wires.isolate(self.late.member_id)
         self.write_for(2 * SETTLED_S, steps=6)

@@ -57,7 +57,7 @@ class IncomingTests(SynchronousTestCase):
         self.successResultOf(receiving.finish())
 
     def test_files_from_before_a_restart(self) -> None:
-        """They are deleted, but not a log or a database that an option has put into the same directory."""
+        """Snapshots from before a restart are deleted, but not a log or a database in the same directory."""
         self.receive(9)
         directory = self.data_dir / DIRECTORY
         (directory / "wal").mkdir()

@@ -175,7 +175,7 @@ class OutgoingTests(SynchronousTestCase):
         self.assert_log_kept(False)
 
     def test_one_that_became_useless_when_it_was_complete(self) -> None:
-        """This also works if it becomes useless in the last step."""
+        """A copy that becomes useless in its last step is dropped, too, and Raft is notified."""
         wanted = iter([True] * 3 + [False] * 9)  # before it; before each of its two steps; at the end
         self.outgoing.wanted = lambda message: next(wanted)
         self.send()

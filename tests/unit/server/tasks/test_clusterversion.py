@@ -31,7 +31,7 @@ class DecideTests(SynchronousTestCase):
         return decide(current, dict(enumerate(told)), downgrade)
 
     def test_the_first_version(self) -> None:
-        """It is the lowest version of all members, or the lowest possible one if a member does not answer."""
+        """The first cluster version is the lowest of all members, or the lowest possible if one does not answer."""
         self.assertEqual(self.decided("", OURS), "3.5.0")
         self.assertEqual(self.decided("", OURS, NEW, OLD), "3.4.0")
         self.assertEqual(self.decided("", OURS, None), "3.0.0")
@@ -39,7 +39,10 @@ class DecideTests(SynchronousTestCase):
         self.assertEqual(self.decided(""), "3.0.0")
 
     def test_it_rises_with_the_last_member(self) -> None:
-        """It rises when all members are known to have the new version, but not to another major version."""
+        """The cluster version rises when all members are known to have the new version.
+
+        It does not rise to another major version.
+        """
         for current in ("3.0.0", "3.4.0"):
             self.assertEqual(self.decided(current, OURS, OURS, NEW), "3.5.0")
         self.assertEqual(self.decided("3.4.0", OURS, None), "")
@@ -49,7 +52,7 @@ class DecideTests(SynchronousTestCase):
         self.assertEqual(self.decided("3.9.0", VersionResponse("3.10.0", "")), "3.10.0")
 
     def test_it_falls_only_during_a_downgrade(self) -> None:
-        """It falls to the target version while all members still run a newer one, and no further."""
+        """The cluster version falls to a downgrade's target while all members run a newer version, and no further."""
         going_on = Downgrade("3.6.0", True)
         self.assertEqual(self.decided("3.7.0", LATEST, LATEST), "")
         self.assertEqual(self.decided("3.7.0", LATEST, LATEST, downgrade=going_on), "3.6.0")
@@ -60,7 +63,10 @@ class DecideTests(SynchronousTestCase):
         self.assertEqual(self.decided("3.5.0", OURS, OURS, downgrade=Downgrade("3.4.0", True)), "")
 
     def test_a_cluster_without_etcd(self) -> None:
-        """Its version does not rise above 3.5, so that any member can join, and does not fall by itself."""
+        """Without members of etcd, the cluster version does not rise above 3.5, so that any member can join.
+
+        It does not fall by itself either.
+        """
         ours = LATEST._replace(feature_level=OWN_LEVEL)
         for current, wanted in (("", "3.5.0"), ("3.0.0", "3.5.0"), ("3.5.0", ""), ("3.6.0", "")):
             self.assertEqual(self.decided(current, ours, ours), wanted)
@@ -71,7 +77,7 @@ class DecideTests(SynchronousTestCase):
         self.assertEqual(self.decided("three", OURS), "")
 
     def test_a_downgrade_ends_when_all_members_use_its_target(self) -> None:
-        """It does not end while a member runs another version or does not answer."""
+        """A downgrade does not end while a member runs another version or does not answer."""
         going_on = Downgrade("3.5.0", True)
         self.assertTrue(is_over(going_on, {1: OURS, 2: VersionResponse("3.5.33", "3.6.0")}))
         self.assertFalse(is_over(going_on, {1: OURS, 2: LATEST}))
@@ -143,7 +149,7 @@ class ClusterVersionTests(PlayedCase):
         self.assertEqual(self.current, "3.5.0")
 
     def test_invalid_answers(self) -> None:
-        """They count as no answer."""
+        """An invalid answer counts as no answer."""
         asked = self.begin()
         for status, body in (
             (500, b""),
@@ -159,7 +165,10 @@ class ClusterVersionTests(PlayedCase):
             asked = self.asked()
 
     def test_feature_level(self) -> None:
-        """It rises when the last member has it. Members that are down count with their last level, etcd's with none."""
+        """The feature level rises when the last member has it.
+
+        Members that are down count with their last level, etcd's with none.
+        """
         new = b'{"etcdserver":"3.5.33","etcdcluster":"3.5.0","feature_level":2}'
         b, c = self.begin()
         b.answer(200, new)
@@ -221,7 +230,7 @@ class ClusterVersionTests(PlayedCase):
         self.assertEqual(self.peers.take(), [])
 
     def test_a_leader_without_a_quorum(self) -> None:
-        """It checks again after the next interval, whatever the result of its proposal."""
+        """A leader without a quorum checks again after the next interval, whatever the result of its proposal."""
         asked = self.begin()
         self.peers.silent = True
         for each in asked:

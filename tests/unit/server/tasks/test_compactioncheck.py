@@ -65,7 +65,7 @@ class CompactionHashCheckTests(ComparisonCase):
         self.assertEqual(self.alarms(), [0])
 
     def test_two_members(self) -> None:
-        """Nor are they known if there are only two members."""
+        """If the hashes of the only two members differ, the alarm is for member 0: the corrupt one is not known."""
         del self.applier.membership.members[C]
         self.clock.advance(60)
         (b,) = self.peers.take()

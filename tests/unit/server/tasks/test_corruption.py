@@ -92,7 +92,7 @@ class HashAtTests(ComparisonCase):
         self.assertEqual(self.station.backend.scan(0, 1 << 62, 100)[-1].revision >> SUB_BITS, 4)
 
     def test_a_compaction_before_the_hashing(self) -> None:
-        """It makes no difference if a later compaction reaches the database first."""
+        """The hash is the same if a later compaction reaches the database before the hashing."""
         before = self.hash()
         hashing = self.hash_during(0, lambda: self.compact(4), behind_a_write=True)
         self.assertEqual(self.successResultOf(hashing), before)

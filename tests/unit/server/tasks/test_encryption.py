@@ -189,7 +189,10 @@ class KeyChangerTests(WiredCase):
         self.assert_has_only(NEW)
 
     def test_erasing_fails(self) -> None:
-        """It is reported once and repeated rarely. Meanwhile the former keys stay needed, and a new one is adopted."""
+        """A failure to erase is reported once, and the step is repeated rarely.
+
+        Meanwhile the former keys stay needed, and a new one is adopted.
+        """
         self.filled(OLD)
         repair = self.break_step("erase_some")
         write_keys(self.key_file, NEW, OLD)
@@ -225,7 +228,7 @@ class KeyChangerTests(WiredCase):
         self.assertEqual(self.logged(LogLevel.warn).count(advice), 1)
 
     def test_a_first_start(self) -> None:
-        """It does not count as a change of the key, or all members of a new cluster would write a backup."""
+        """A first start does not count as a change of the key, or all members of a new cluster would write a backup."""
         changes: list[str] = []
         self.begin(OLD)
         self.assertTrue(self.changer.is_pending)

@@ -168,7 +168,7 @@ class NameTests(WiredCase):
         return [each.name for each in self.leader().member.cluster.membership.listed()]
 
     def test_new_member(self) -> None:
-        """It does not start under the name of another member."""
+        """A new member does not start under the name of another member."""
         published = publish(self.join(4, "m2"))
         self.assertEqual(self.names(), ["m1", "m2", "m3", ""])
         self.failureResultOf(published, BootstrapError)

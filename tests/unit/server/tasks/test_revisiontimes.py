@@ -28,19 +28,19 @@ class CorrectTimesTests(SynchronousTestCase):
         return results[0]
 
     def test_a_clock_that_was_ahead(self) -> None:
-        """Its revisions get the current time, and the earlier ones keep theirs."""
+        """Revisions made while the clock was ahead get the current time, and the earlier ones keep theirs."""
         self.assertEqual(self.corrected(-900, -100, YEAR_S, YEAR_S + 50), [-900, -100, 0])
         self.assertEqual(self.corrected(-5, 0, 300), [-5, 0])
 
     def test_a_clock_that_is_behind(self) -> None:
-        """It changes nothing, whether it is before all times, among them, or in a pause between them."""
+        """A clock that is behind changes nothing, whether it is before all times, among them, or in a pause."""
         for seconds in ((YEAR_S, YEAR_S + 9), (-20, -10, 10, 20, 300), (-5000, 300), (-100, 5000, 9000)):
             self.assertEqual(self.corrected(*seconds), list(seconds))
 
 
 class TimeCorrectionTests(WiredCase):
     def test_new_revisions_get_the_right_time(self) -> None:
-        """They do so as soon as a clock that was ahead is right again."""
+        """New revisions get the right time as soon as a clock that was ahead is right again."""
         self.clock.advance(NOW)
         self.cluster(1)
         alone = self.leader()

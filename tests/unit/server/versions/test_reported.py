@@ -31,7 +31,7 @@ class ReportedReleaseTests(SynchronousTestCase):
         self.release = ReportedRelease(self.applier, OtherVersions(self.applier, self.peers))
 
     def test_members_of_etcd(self) -> None:
-        """It is the release of the oldest member of etcd, even while that is disconnected, until it is removed."""
+        """A member reports the release of the oldest member of etcd, connected or not, until that one is removed."""
         self.assertEqual(self.release.server, SERVER_VERSION)
         self.peers.versions = {B: PeerVersion(3, 5, is_ours=True)}
         self.assertEqual(self.release.server, SERVER_VERSION)
@@ -45,7 +45,7 @@ class ReportedReleaseTests(SynchronousTestCase):
         self.assertEqual(self.release.server, SERVER_VERSION)
 
     def test_a_downgrade(self) -> None:
-        """It is the target's release from the moment when the cluster version is lowered until the end."""
+        """A member reports a downgrade's target release from when the cluster version is lowered until the end."""
         self.applier.cluster_version, self.applier.downgrade = "3.7.0", Downgrade("3.6.0", True)
         self.assertEqual(self.release.server, SERVER_VERSION)
         self.applier.cluster_version = "3.6.0"
@@ -54,7 +54,7 @@ class ReportedReleaseTests(SynchronousTestCase):
         self.assertEqual(self.release.server, SERVER_VERSION)
 
     def test_storage(self) -> None:
-        """It is the cluster version, once all members have reported theirs."""
+        """The storage version is the cluster version, once all members have reported their versions."""
         for version, storage in (("", ""), ("3.0.0", ""), ("3.7.0", "3.7.0")):
             self.applier.cluster_version = version
             self.assertEqual(self.release.storage, storage)

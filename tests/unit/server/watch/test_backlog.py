@@ -61,7 +61,10 @@ class BacklogTests(WatchCase):
 
 class MissingRowTests(WatchCase):
     def test_a_previous_pair_that_no_compaction_explains(self) -> None:
-        """It was live at the compact revision. So the member stops in order to heal, and does not retry for ever."""
+        """A missing previous pair that was live at the compact revision stops the member.
+
+        The member stops in order to be repaired, and does not retry for ever.
+        """
         self.member.answer("Compact", pb.CompactionRequest(revision=self.put(b"k"), physical=True))
         self.member.store.index.limit_bytes = 0
         self.member.store.index.evict()

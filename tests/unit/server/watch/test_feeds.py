@@ -68,7 +68,7 @@ class FeedTests(SynchronousTestCase):
         self.assert_quiet_client_does_not_wait()
 
     def test_many_observations(self) -> None:
-        """So do those that the member makes for the client's locks and elections."""
+        """The watches that the member makes for a client's locks and elections count as that client's watches."""
         for _ in range(MANY):
             self.world.hub.observe(b"k", b"", 0, lambda *_: None, "busy")
         self.world.turn()
@@ -93,7 +93,7 @@ class FeedTests(SynchronousTestCase):
         self.assertLess(len(first.unread), MANY // 4)
 
     def test_slices_are_smaller_while_the_member_is_shared(self) -> None:
-        """And a busy client's first slice then waits for its turn."""
+        """While the member is shared, slices are smaller, and a busy client's first slice waits for its turn."""
         busy, _ = self.watch("busy", MANY)
         slicer = self.world.hub.delivery.slicer
         slicer.contention.note("busy")
@@ -114,7 +114,7 @@ class FeedTests(SynchronousTestCase):
         self.assertEqual((self.lines()[-1], len(self.lines())), ("e", 3))
 
     def test_a_client_returns_with_half_the_limit(self) -> None:
-        """So it does not move back and forth for each watch."""
+        """A client leaves its own feed only at half the limit, so it does not move back and forth for each watch."""
         _, stream = self.watch("busy", FEW)
         self.assertEqual(self.lines(), [])
         stream.create(create())
@@ -133,7 +133,7 @@ class FeedTests(SynchronousTestCase):
         self.assertEqual((self.lines(), self.world.hub.behind, self.world.database.calls), (["busy"], 0, 0))
 
     def test_a_progress_request_moves_along(self) -> None:
-        """It is answered by the next feed, and so are the periodic notices."""
+        """After a client has moved, its new feed answers its progress request and sends the periodic notices."""
         call, stream = self.watch("busy", 1, start_revision=2, progress_notify=True)
         stream.progress()
         for _ in range(FEW):
@@ -199,7 +199,7 @@ class FeedTests(SynchronousTestCase):
             self.assertEqual(revisions(call), [2] * 3 * ITEMS)
 
     def test_a_parked_watch_moves(self) -> None:
-        """It gets each event once, also if it is synced in its next feed."""
+        """A parked watch that moves gets each event once, also if it is synced in its next feed."""
         for number in range(MANY):
             self.watch(f"small {number}", 1)
         call, stream = self.watch("busy", FEW + 1, key=b"x")

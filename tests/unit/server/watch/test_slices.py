@@ -85,7 +85,7 @@ class TurnTests(SynchronousTestCase):
         self.assert_sliced(lambda: self.world.write((b"k", b"1")), self.messages, MANY)
 
     def test_many_watches_catch_up(self) -> None:
-        """So does a change from the past."""
+        """A change from the past reaches many watches in slices."""
         self.world.write((b"k", b"1"))
         self.assert_sliced(lambda: self.watch(start_revision=2), self.messages, MANY)
 
@@ -97,7 +97,10 @@ class TurnTests(SynchronousTestCase):
         self.assert_sliced(lambda: self.world.write((b"k", b"1")), lambda: len(told) * ITEMS, 20 * ITEMS)
 
     def test_a_large_revision(self) -> None:
-        """It is matched and encoded over many turns, and still arrives in one response or in adjacent fragments."""
+        """A large revision is matched and encoded over many turns.
+
+        It still arrives in one response or in adjacent fragments.
+        """
         self.world.write(*keys(MANY, b"old"))
         self.stream.create(create(**ALL, prev_kv=True))
         self.stream.create(create(**ALL, fragment=True))
@@ -115,7 +118,7 @@ class TurnTests(SynchronousTestCase):
         self.assertEqual([event.kv for event in events_of(fragments, 1)], [event.kv for event in whole.events])
 
     def test_a_large_revision_is_freed(self) -> None:
-        """Its changes are freed in slices, here because the last watch has ended."""
+        """The changes of a large revision are freed in slices, here because the last watch has ended."""
         self.watch(1)
         self.world.write(*keys(MANY, b""), dispatch=False)
         changes = self.world.hub.shared.pending[0].changes
@@ -140,7 +143,7 @@ class TurnTests(SynchronousTestCase):
         self.assert_sliced(lambda: self.world.write((b"other", b"")), self.messages, MANY)
 
     def test_periodic_notices(self) -> None:
-        """They are sent in slices."""
+        """The periodic progress notices of many watches are sent in slices."""
         self.watch(progress_notify=True)
         self.assert_sliced(lambda: self.world.clock.advance(PROGRESS_INTERVAL_S * 1.1), self.messages, MANY)
 
@@ -214,7 +217,7 @@ class CostTests(SynchronousTestCase):
         self.assertEqual((len(client.parts), world.hub.behind), (1, 7))
 
     def test_evicted_pairs_are_fetched_together(self) -> None:
-        """One query serves all watches and revisions, and nobody else waits for it."""
+        """One query fetches the evicted pairs for all watches and revisions, and no other client waits for it."""
         world = WatchWorld()
         world.write(*keys(50, bytes(500)))
         world.evict()
@@ -233,7 +236,7 @@ class CostTests(SynchronousTestCase):
         self.assertEqual((world.database.calls, world.database.flushes), (1, 0))
 
     def test_a_replay_reads_each_row_once(self) -> None:
-        """Even if the client reads slowly, and wants the previous pairs."""
+        """A replay reads each row once, even if the client reads slowly and wants the previous pairs."""
         world, size = WatchWorld(), BATCH_BYTES // 40
         for _ in range(2):
             for change in keys(40, bytes(size)):

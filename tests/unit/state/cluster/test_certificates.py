@@ -39,7 +39,7 @@ class RegistryTests(SynchronousTestCase):
         self.assertEqual((self.registry.issued("bb"), self.registry.revoked), (Issued(key="bb"), {"aa"}))
 
     def test_records(self) -> None:
-        """They have the keys under which they are stored, and do not follow later changes."""
+        """The returned records have the keys under which they are stored, and do not follow later changes."""
         self.change(Record(issued=SHOP))
         records = self.registry.records()
         self.change(revocation(SHOP))

@@ -84,7 +84,7 @@ class MemoryTests(HistoryCase):
         self.assertIn("[42/41]", error.cause)
 
     def test_event_above_the_limit(self) -> None:
-        """It reaches the watchers, and is the only one in the history until the next event."""
+        """An event above the limit reaches the watchers, and is the only one in the history until the next event."""
         self.overwrite(3)
         listener = Listener()
         self.watch(0, listener)

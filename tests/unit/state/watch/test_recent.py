@@ -106,7 +106,7 @@ class ReleaseTests(SynchronousTestCase):
         self.assertEqual(left, [(4, 20), (4, 10), (4, 0), (2, 0), (0, 0)])
 
     def test_events(self) -> None:
-        """So it is with the events of a group."""
+        """Each slice frees a part of the events of a group."""
         events = EventList([2] * 25, list(change_set(2, count=25).changes))
         left = [(len(events.changes), self.budget.refill())[0] for _ in events.release(self.budget)]
         self.assertEqual((left[:2], events.changes, events.revisions), ([15, 5], [], []))

@@ -119,7 +119,7 @@ class EncryptedTests(SynchronousTestCase):
             self.assertEqual(load(backend, 0).index.size(b"a", b"z"), (len(ROWS), size_bytes))
 
     def test_writes_do_not_delay_a_change(self) -> None:
-        """It ends although more rows are written than it takes in a step."""
+        """A key change ends although more rows are written than it rewrites in a step."""
         self.fill()
         backend, steps = self.open(OLD), 0
         while not backend.rewrite_some():
@@ -128,7 +128,7 @@ class EncryptedTests(SynchronousTestCase):
             self.assertLess(steps, len(ROWS))
 
     def test_a_backend_without_sql(self) -> None:
-        """It is encrypted, too, although it cannot overwrite a row."""
+        """A backend without SQL is encrypted, too, although it cannot overwrite a row."""
         inner = BasicBackend()
         inner.write(Batch(ROWS, dict(RECORDS)))
         expected, backend = content(inner), EncryptedBackend(inner, keyring(OLD))
@@ -178,7 +178,7 @@ class EncryptedTests(SynchronousTestCase):
         )
 
     def test_earlier_releases(self) -> None:
-        """They find a feature level that they refuse."""
+        """An encrypted database has a feature level that earlier releases refuse."""
         self.fill(OLD)
         self.assertGreater(int(self.open().records(Bucket.CLUSTER)[FEATURE_LEVEL]), OWN_LEVEL)
 
@@ -193,7 +193,7 @@ class EncryptedTests(SynchronousTestCase):
         self.assertRaises(DamagedError, backend.records, Bucket.AUTH_USERS)
 
     def test_views(self) -> None:
-        """They show the names of keys, and a word in place of the values."""
+        """The views show the names of keys, and the word "encrypted" in place of the values."""
         self.fill(OLD)
         with closing(sqlite3.connect(self.directory / "db")) as connection:
             for view, key in (("keys", "key2"), ("history", "key2"), ("directory", "/a")):

@@ -57,7 +57,10 @@ class FormatTests(SynchronousTestCase):
             self.assertNotIn("secret", str(self.assertRaises(BackendError, read_keyring, str(path), "")))
 
     def test_log(self) -> None:
-        """Its entries are hidden, and need their key. Its segments are retired only if they have a former key."""
+        """The entries of the log are encrypted, and need their key.
+
+        Segments are retired only if they have a former key.
+        """
         path, entries = Path(self.mktemp()), [Entry(1, 1, MARKER)]
         with closing(WAL.create(path, b"me", segment_bytes=4096, keyring=keyring(OLD))) as wal:
             wal.append(HardState(1), entries)
@@ -92,7 +95,7 @@ class FormatTests(SynchronousTestCase):
         self.assertRaises(MissingKeyError, list, opened_stream(None, parts, "", {}))
 
     def test_compressed_objects(self) -> None:
-        """They are compressed before they are encrypted, and a wrong key is an error of the backup."""
+        """Objects are compressed before they are encrypted, and a wrong key raises BackupError."""
         (path := Path(self.mktemp())).mkdir()
         BackupArchive(DirectoryStore(path), keyring(OLD)).write("a.gz", [MARKER * 1000])
         self.assertLess((path / "a.gz").stat().st_size, 1000)
@@ -100,7 +103,7 @@ class FormatTests(SynchronousTestCase):
         self.assertRaises(BackupError, list, BackupArchive(DirectoryStore(path), keyring(NEW)).read("a.gz"))
 
     def test_temporary_files(self) -> None:
-        """They can be read at any offset, but only by way of this process's key."""
+        """Temporary files can be read at any offset, but only with this process's key."""
         with temporary_file(is_encrypted=True) as file:
             file.write(MARKER * 10_000)
             file.flush()

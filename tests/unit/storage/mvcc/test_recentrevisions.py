@@ -137,7 +137,10 @@ class ModelTests(PastCase):
 
 class CostTests(PastCase):
     def test_unchanged_keys(self) -> None:
-        """Neither pages nor single keys need the database, although other keys were created among them."""
+        """Old revisions of unchanged keys are read without the database, although other keys were created among them.
+
+        That holds for pages and for single keys.
+        """
         for number in range(0, KEYS, 3):
             self.send(PutRequest(key=key_of(number) + b"/new"))
         self.delete(KEYS, KEYS + 1)
@@ -257,7 +260,7 @@ class KeepingTests(PastCase):
         self.assertEqual(self.work_of(self.whole(count_only=True)), 0)
 
     def test_long_keys_between_short_ones(self) -> None:
-        """They count for the limit, wherever they are."""
+        """Long deleted keys count towards the limit, wherever they are among short ones."""
         self.store.index.chunk_keys = 512
         for number in range(10):
             self.send(PutRequest(key=b"z%d" % number))
@@ -266,7 +269,7 @@ class KeepingTests(PastCase):
         self.assertEqual(self.store.deletions.size_bytes, 20 * (KEY_BYTES + 2) + 10 * 1_000)
 
     def test_a_compaction(self) -> None:
-        """It frees the deletions that no readable revision needs, and no others."""
+        """A compaction frees the deletions that no readable revision needs, and no others."""
         self.delete(0, 60)
         self.old = self.store.revision
         self.delete(60, 70)
@@ -324,7 +327,7 @@ class KeepingTests(PastCase):
         self.assertGreater(failures, 0)
 
     def test_a_key_that_the_database_lacks(self) -> None:
-        """Its present value is not served in place of the old one."""
+        """If the database lacks the old value of a key, the present value is not served in its place."""
         self.world.flush()
         self.send(PutRequest(key=key_of(3), value=b"new"))
         self.world.backend = MemoryBackend()

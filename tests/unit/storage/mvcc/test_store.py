@@ -266,7 +266,7 @@ class BatchTests(SynchronousTestCase):
         self.assertEqual((store.batch_rows, len(store.take_batch().rows)), (20, 50))
 
     def test_many_large_deletes_do_not_fill_the_backlog(self) -> None:
-        """They share the limit. Each still counts, so that its revision gets a time."""
+        """Large deletes share one limit in the backlog. Each delete still counts, so that its revision gets a time."""
         self.patch(store_module, "DELETE_WEIGHT_ROWS", 30)
         store = new_store()
         for number in range(100):

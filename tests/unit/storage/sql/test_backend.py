@@ -124,7 +124,7 @@ class CostTests(CostCases, OnSQLite, SynchronousTestCase):
         self.assertLess(self.work_of(lambda: self.backend.scan_page(0, EVERYTHING, 1_000, 20)), 100)
 
     def test_statistics_of_another_program(self) -> None:
-        """They are not used, because they may be from a time when the tables were small."""
+        """Statistics that another program has collected are not used: they may be from when the tables were small."""
         self.write_history(1, 1)
         self.backend.close()
         self.execute("ANALYZE")
@@ -151,7 +151,10 @@ class MigrationTests(MigrationCases, OnSQLite, SynchronousTestCase):
     """Migration on SQLite."""
 
     def test_invalid_view_of_another_program(self) -> None:
-        """It does not prevent the migration, although SQLite refuses to rename any table beside it."""
+        """Another program's invalid view does not prevent the migration.
+
+        SQLite refuses to rename any table while such a view exists.
+        """
         with self.create_version_1().connect() as connection, connection.begin():
             connection.execute(text("CREATE VIEW invalid AS SELECT * FROM missing"))
         backend = self.open_backend()

@@ -101,7 +101,7 @@ class OutageTests(SynchronousTestCase):
         self.assertIn(self.runs(), range(4, 10))
 
     def test_command_fails(self) -> None:
-        """It runs ever more rarely, and is used again soon after it has recovered."""
+        """A failing command runs ever more rarely, and is used again soon after it has recovered."""
         self.file.unlink()
         self.keep_trying(20)
         self.assertIn(self.runs(), range(4, 10))

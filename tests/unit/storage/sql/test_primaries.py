@@ -92,7 +92,7 @@ class ServingProcessTests(SynchronousTestCase):
         self.assertIsNone(chosen(serving(replace(ONE, address="three", server="3")), ONE, TWO))
 
     def test_own_node_is_lost(self) -> None:
-        """It goes on with another node of its own cluster, not of a separate one."""
+        """A process whose node is lost continues with another node of the same cluster, not of a separate cluster."""
         node = replace(ONE, is_cluster=True, wal_rows=0)
         separate = replace(node, address="separate", server="2", writer=b"former")
         self.assertEqual(chosen(serving(node), separate, replace(node, address="next")), "next")

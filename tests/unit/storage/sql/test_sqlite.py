@@ -76,7 +76,7 @@ class SQLiteTests(WithBackend, OnSQLite, SynchronousTestCase):
         return connection.exec_driver_sql(f"PRAGMA {name}").scalar_one()
 
     def test_library_without_json(self) -> None:
-        """It is refused before a file is touched."""
+        """An SQLite library without JSON functions is refused before a file is touched."""
         self.patch(sqlite, "_USE_JSON", sqlite._USE_JSON.replace("json_each", "missing"))
         path = Path(self.mktemp())
         error = self.assertRaises(BackendError, sqlite_at(path).open)

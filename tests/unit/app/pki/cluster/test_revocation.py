@@ -167,7 +167,7 @@ class MemberKeyTests(_Case):
         self.assertEqual(self.client_of(3), old)
 
     def test_server_and_peer_keys(self) -> None:
-        """These can be revoked only after the member has got new ones."""
+        """A member's server and peer keys can be revoked only after the member has got new keys."""
         old = self.files[2].certificates()[:2]
         for each in old:
             self.assertIn("m2", self.refused("Revoke", by_file(each)))

@@ -116,7 +116,10 @@ class CrossSigningTests(RotationCase):
         self.assertTrue(self.verifies(old, 3))
 
     def test_how_long(self) -> None:
-        """They are sent until the announced day, before any alert. A clock that was beyond it has deleted nothing."""
+        """Cross-certificates are sent until the announced day, before any alert.
+
+        A clock that was beyond that day has deleted nothing.
+        """
         self.found(1)
         self.jump(days=5 * 365)
         old = self.replace()
@@ -140,7 +143,7 @@ class CrossSigningTests(RotationCase):
         self.assertEqual((len(self.registry.authority.predecessors), len(self.status().notes)), (2, 2))
 
     def test_path_length_of_one(self) -> None:
-        """Such a CA lasts for one replacement, and nothing is promised after the second."""
+        """A CA with a path length of 1 lasts for one replacement, and nothing is promised after the second."""
         limit_path_length(self.ca, 1)
         self.found(1)
         first = self.replace()

@@ -173,7 +173,7 @@ class StartTests(ClockCase):
         self.start(*ERRORS)
 
     def test_authority_has_really_expired(self) -> None:
-        """That is an error once the clock is confirmed."""
+        """An expired CA is an error once the clock is confirmed."""
         self.start(0, 12 * YEAR)
         self.assertIn("expired", str(self.assertRaises(CertificateFileError, self.start, 12 * YEAR + 3)))
 

@@ -68,7 +68,7 @@ class HealthTests(SynchronousTestCase):
         self.assertEqual(len(self.warnings), 1)
 
     def test_first_failure(self) -> None:
-        """Its reason is shown at once, but a program that is still starting is not worth a warning."""
+        """The reason for a first failure is shown at once, but without a warning: the program may still be starting."""
         self.answer = OSError("starting")
         self.follow()
         self.assertEqual((self.changes, self.warnings), ([CheckResult("database", False, "starting")], []))
@@ -82,7 +82,7 @@ class HealthTests(SynchronousTestCase):
             self.assertLessEqual(len(output.encode()), 1024)
 
     def test_function_that_ignores_cancellation(self) -> None:
-        """It fails by its time limit, and does not keep the checks from ending."""
+        """A function that ignores cancellation fails at its time limit, and does not keep the checks from ending."""
         self.follow()
         self.assertEqual(self.after(5.5, Deferred()), [(False, "no answer within 1 s")])
 
@@ -115,7 +115,7 @@ class HealthTests(SynchronousTestCase):
         self.stop(following[0])
 
     def test_error_of_the_callback(self) -> None:
-        """It ends the checks, and reaches the caller."""
+        """An error in the callback ends the checks, and reaches the caller."""
         self.failureResultOf(Deferred.fromCoroutine(self.health.follow(partial(int, "x"))), ValueError)  # type: ignore[arg-type]
 
     def test_own_pause(self) -> None:

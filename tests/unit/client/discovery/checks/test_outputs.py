@@ -102,7 +102,7 @@ class OutputSanitizerTests(SynchronousTestCase):
         )
 
     def test_escaped_secrets(self) -> None:
-        """They are also found as pages, JSON and redirects to a login repeat them."""
+        """Secrets are also hidden in the escaped forms in which pages, JSON and redirects to a login repeat them."""
         secret = 'ab/c+d "e"&<f>=='
         excerpt = OutputSanitizer(parse_target("http://a", {"X-Key": secret}, True).secrets())
         in_json = json.dumps(secret)[1:-1]
@@ -136,7 +136,7 @@ class OutputSanitizerTests(SynchronousTestCase):
 
     @given(st.binary(), st.integers(1, 2000))
     def test_any_output(self, output: bytes, times: int) -> None:
-        """It is short, and has nothing that a terminal would act on."""
+        """Any sanitized output is short, and has nothing that a terminal would act on."""
         text = OutputSanitizer().of("200", output * times)
         self.assertLessEqual(len(text.encode()), MAX_OUTPUT_BYTES)
         self.assertNotRegex(text, "[\0\r\x1b\x9b]")

@@ -17,7 +17,7 @@ class DeadlineTests(SynchronousTestCase):
         return expired
 
     def test_on_time(self) -> None:
-        """It expires once, after its time."""
+        """A deadline expires once, after its time."""
         self.assertEqual(self.expiry_s(*[0.125] * 20), [1])
 
     def test_pause(self) -> None:
@@ -44,7 +44,7 @@ class CheckSchedulerTests(SynchronousTestCase):
         self.assertEqual((len(errors_s), max(errors_s) < 0.06), (200, True))
 
     def test_cancelled_within_the_batch(self) -> None:
-        """One check may end another of its batch."""
+        """A check may cancel another check of its batch, and the rest of the batch still runs."""
         clock = Clock()
         batches = CheckScheduler(clock)
         first, second, third = (batches.sleep(1) for _ in range(3))
@@ -73,14 +73,14 @@ class ConcurrencyLimiterTests(SynchronousTestCase):
         self.assertEqual(counts, [2, 3, 3, 5, 7])
 
     def test_cancelled(self) -> None:
-        """One that gives up waiting leaves no timer."""
+        """A check that gives up waiting leaves no timer."""
         last = self.enter(3)[-1]
         last.cancel()
         self.failureResultOf(last, CancelledError)
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_many_that_end_at_once(self) -> None:
-        """They do not nest, which would exceed the limit of recursion."""
+        """Many checks that end at once do not nest, which would exceed the recursion limit."""
         entering = self.enter(2000)
         for number, each in enumerate(entering):
             each.addCallback(lambda _, number=number: self.gate.leave(number))
