@@ -42,8 +42,9 @@ from twistedkv.pb.rpc_pb2 import (
 )
 
 VALUE_BYTES = 256
-V2_KEYS = 10_000  # at most so many are filled in below /v2/keys
-_OPEN_FILES = 4096  # a thousand long polls are a thousand connections at both ends; often 1,024 are allowed
+V2_KEYS = 10_000  # At most this many keys are created below /v2/keys.
+# A thousand long polls need a thousand connections at both ends, and often only 1,024 files are allowed.
+_OPEN_FILES = 4096
 _SERVERS: dict[str, type[ServerProcess]] = {"etcd": TwoPortEtcdProcess, "twistedkv": TwistedkvProcess}
 
 

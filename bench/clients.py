@@ -33,7 +33,7 @@ from twistedkv.client import BlockingClient, Client
 
 _KEY, _VALUE = b"key", b"v" * 100
 _ROUNDS: Final = 21
-_CALLS: Final = 2000  # in a round
+_CALLS: Final = 2000  # The number of calls in a round.
 _TASKS: Final = 50
 _CALL_UNITS, _PROGRAM_UNITS = ("CPU µs", "per second"), ("CPU ms",)
 _IMPORT: Final = "from twistedkv.client import BlockingClient"

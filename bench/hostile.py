@@ -26,14 +26,14 @@ from tests.support.servers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 SECONDS: Final = 10.0
-MAX_SLOWDOWN: Final = 2.0  # of the 99th percentile
+MAX_SLOWDOWN: Final = 2.0  # An attack may multiply the 99th percentile of the latency by this factor.
 MAX_MEMORY: Final = 256 << 20
 
 _PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _DATA, _HEADERS, _RST, _SETTINGS, _PING, _WINDOW_UPDATE, _CONTINUATION = 0, 1, 3, 4, 6, 8, 9
 _END_STREAM, _END_HEADERS = 1, 4
-_PAUSE_S: Final = 0.05  # after the server has refused a connection, as a determined attacker would make
-_TURN: Final = 200  # frames in one write
+_PAUSE_S: Final = 0.05  # The pause after the server has refused a connection, as a determined attacker would make it.
+_TURN: Final = 200  # The number of frames in one write.
 _BIG_KEYS: Final = 64
 _BIG_BYTES: Final = 1 << 20
 

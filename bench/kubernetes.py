@@ -28,7 +28,7 @@ from tests.support.servers.processes import Etcd37Process, TwistedkvProcess
 
 OBJECTS: Final = 1000
 THREADS: Final = 16
-REPEATS: Final = 20  # of single requests in each turn
+REPEATS: Final = 20  # How often each single request is repeated in a turn.
 VALUE_BYTES: Final = 256
 _PATH: Final = "/api/v1/namespaces/bench"
 
@@ -88,7 +88,8 @@ class KubernetesLoad:
             return _milliseconds(lambda: list(pool.map(function, self._names)))
 
 
-ROWS: Final[dict[str, tuple[Callable[[KubernetesLoad], float], int]]] = {  # and how often in each turn
+# The measurement of each row, and how often it is made in each turn.
+ROWS: Final[dict[str, tuple[Callable[[KubernetesLoad], float], int]]] = {
     f"create {OBJECTS:,} objects, {THREADS} threads": (KubernetesLoad.create_many, 1),
     "create one": (KubernetesLoad.create_one, REPEATS),
     f"list {OBJECTS:,} after another change": (KubernetesLoad.list_all, REPEATS),

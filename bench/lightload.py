@@ -19,11 +19,12 @@ from bench.headline.runs import SERVERS, Row, Server, started_cluster, total_cpu
 from bench.report import machine, markdown
 from tests.support.servers.cluster import ClusterOfProcesses
 
-RATES: Final = (200, 10, 0)  # reads per second; a cluster is idle last, when the work of its start is over
+# The rates are in reads per second. A cluster is measured idle last, when the work of its start is over.
+RATES: Final = (200, 10, 0)
 
 _MEMBERS: Final = 3
 _WARM_UP_S: Final = 2.0
-_LEAST_SHARE: Final = 0.9  # of the reads must be answered, or a slow server would look cheap
+_LEAST_SHARE: Final = 0.9  # This share of the reads must be answered, or a slow server would look cheap.
 
 Shares = Mapping[int, float]  # of one core, for all members together, by the rate
 

@@ -34,7 +34,7 @@ from twistedkv.pb import rpc_pb2 as pb
 
 WARM_UP_S = 0.2
 SCANNED_KEYS = 1000
-_DISTINCT = 1 << 15  # requests prepared beforehand; they are sent in turn
+_DISTINCT = 1 << 15  # This many requests are prepared beforehand, and then sent in turn.
 _DRAIN_TIMEOUT_S = 60.0
 _PROCESS_TIMEOUT_S = 120
 _PATHS = {

@@ -14,7 +14,8 @@ from random import Random
 from bench.connections import is_success, is_whole
 from tests.support.load.loop import LoadError
 
-_MODIFIED = re.compile(rb'"modifiedIndex":(\d+)')  # the node's comes first, the previous node's after it
+# The node's index comes first, and the previous node's index after it.
+_MODIFIED = re.compile(rb'"modifiedIndex":(\d+)')
 
 
 def set_request(address: str, key: bytes, value: bytes) -> bytes:

@@ -35,10 +35,10 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import PUT, RANGE
 from twistedkv.protocols.grpc.client import GrpcClientConnection
 
-LISTED_KEYS: Final = 20_000  # of 1,000 bytes, so a list has 20 MB
+LISTED_KEYS: Final = 20_000  # Each key has 1,000 bytes, so a list has 20 MB.
 
 _SERVERS: Final[dict[str, type[ServerProcess]]] = {"etcd": TwoPortEtcdProcess, "twistedkv": TwistedkvProcess}
-_PAUSE_S: Final = 0.005  # between two requests of the quiet client
+_PAUSE_S: Final = 0.005  # The pause between two requests of the quiet client.
 _WARM_UP_S: Final = 1.0
 _START_TIMEOUT_S: Final = 60.0
 _QUIET_KEY: Final = b"quiet"

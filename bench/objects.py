@@ -10,7 +10,7 @@ from tests.support.load.loop import LoadError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.protocols.grpc.client import GrpcClientConnection
 
-OBJECTS_PER_CLIENT = 10  # that it updates in turn
+OBJECTS_PER_CLIENT = 10  # Each client updates this many objects in turn.
 _TXN = "/etcdserverpb.KV/Txn"
 
 

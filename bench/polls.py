@@ -29,9 +29,9 @@ from tests.support.servers.shared import V2_OPTIONS
 
 _VALUE = b"v" * 256
 _WRITERS = 20
-_SETTLE_S = 1.0  # for the member to read the last polls
+_SETTLE_S = 1.0  # The time that the member gets to read the last polls.
 _TIMEOUT_S = 120.0
-_OTHER_FILES = 1000  # that a process has open besides the connections of the polls
+_OTHER_FILES = 1000  # The files that a process may have open besides the connections of the polls.
 
 
 @dataclass(frozen=True, slots=True)

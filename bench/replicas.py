@@ -23,7 +23,7 @@ from tests.support.servers.processes import ServerProcess, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 REPLICAS = 2
-CONNECTIONS = 50  # with one read in flight each, or an equal share of the watchers
+CONNECTIONS = 50  # Each connection has one read in flight, or an equal share of the watchers.
 _KEY, _VALUE = b"bench/replicas", b"v" * 256
 
 

@@ -33,7 +33,7 @@ from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest, RangeResponse
 SERVICES, EACH = 500, 20
 _QUERIES, _IN_FLIGHT = 50_000, 20
 _IDLE_S = 30
-_IN_FILE = 200  # instances, each of a service of its own
+_IN_FILE = 200  # The number of instances in the file. Each belongs to a service of its own.
 _TEMPLATE = "{% for all in services().values() %}{% for each in all %}{{ each.address }}\n{% endfor %}{% endfor %}"
 
 

@@ -23,7 +23,7 @@ from bench.load import WARM_UP_S, Job, run_in_process
 from tests.support.servers.processes import ServerProcess, TLSFiles, TwistedkvProcess
 
 VALUE_BYTES = 256
-KEYS = 10_000  # of the puts
+KEYS = 10_000  # The number of distinct keys that the puts write.
 
 
 @dataclass(frozen=True, slots=True)

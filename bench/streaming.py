@@ -72,7 +72,8 @@ class KeepAliveLoad:
         self.in_flight += 1
 
 
-_RENEWED = pb.LeaseKeepAliveResponse(TTL=_TTL_S).SerializeToString()  # how the answer ends
+# The response to a successful renewal ends with these bytes.
+_RENEWED = pb.LeaseKeepAliveResponse(TTL=_TTL_S).SerializeToString()
 
 
 class WatchLoad:

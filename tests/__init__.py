@@ -9,7 +9,7 @@ from hypothesis.internal.conjecture import providers
 
 from tests.support.timeouts import limit_all_tests
 
-ROOT = Path(__file__).resolve().parents[1]  # the checkout
+ROOT = Path(__file__).resolve().parents[1]  # The root directory of the checkout.
 
 limit_all_tests()
 

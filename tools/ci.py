@@ -17,8 +17,8 @@ from dataclasses import dataclass
 from typing import Final
 
 TRIAL: Final = (".venv/bin/python", "-m", "twisted.trial")
-MAX_RETRIED: Final = 5  # more failed tests than this are not a coincidence
-_MAX_LISTED: Final = 6  # so that the summary of a failed step fits into 30 lines
+MAX_RETRIED: Final = 5  # More failed tests than this are not a coincidence.
+_MAX_LISTED: Final = 6  # With this limit, the summary of a failed step fits into 30 lines.
 _MAX_ERROR_CHARS: Final = 200
 
 # trial ends a run with a report for each failure, followed by the IDs of the tests, and then with the counts.

@@ -28,7 +28,7 @@ ROOT = Path(__file__).resolve().parents[1]
 _HATCH = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]
 MODULES: list[str] = _HATCH["build"]["targets"]["wheel"]["hooks"]["custom"]["modules"]
 
-_LIBRARY = "twistedkv._compiled"  # has the code of all modules, so that they call each other directly
+_LIBRARY = "twistedkv._compiled"  # This library has the code of all modules, so that they call each other directly.
 _MYPY_OPTIONS = (
     "--follow-imports=silent",  # other modules need optional packages for their types
     "--no-warn-unused-ignores",  # which are needed depends on the versions of the dependencies

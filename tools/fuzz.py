@@ -19,7 +19,7 @@ from typing import Any
 from hypothesis import HealthCheck, given, settings
 
 _AT_ONCE = 2
-_ROUND = 2_000  # inputs of hypothesis between two looks at the clock
+_ROUND = 2_000  # The number of inputs that hypothesis tries between two checks of the clock.
 
 
 def _guided(atheris: Any, name: str, seconds: int) -> None:

@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parents[1]
 PACKAGE = ROOT / "twistedkv" / "pb"
 _POOL_IMPORT = "from google.protobuf import descriptor_pool as _descriptor_pool\n"
 _OUR_IMPORT = "from twistedkv.pb import pool as _descriptor_pool\n"
-_UNCHECKED = "# mypy: ignore-errors\n"  # the stubs leave type arguments out, which would stop the compiled build
+_UNCHECKED = "# mypy: ignore-errors\n"  # The stubs leave type arguments out, which would stop the compiled build.
 
 
 def generate() -> dict[Path, str]:

@@ -17,13 +17,14 @@ from tests.support.servers.processes import HANG_S, ServerProcess
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 from twistedkv.protocols.grpc.framing import frame_message
 
-KEY: Final = b"bench/key"  # is written before each run
+KEY: Final = b"bench/key"  # This key is written before each run.
 VALUE: Final = bytes(range(256))
-KEY_SPACE: Final = 100_000  # of the puts of ``benchmark``
+KEY_SPACE: Final = 100_000  # The number of distinct keys in the puts of ``benchmark``.
 
-_FIRST_REQUESTS: Final = 200  # for each request in flight, to find out how many a run needs
+# A first run sends this many requests for each request in flight, to find out how many a run needs.
+_FIRST_REQUESTS: Final = 200
 _MOST_FIRST_REQUESTS: Final = 10_000
-_MARGIN: Final = 1.25  # so that a run that is a little faster than the one before is still long enough
+_MARGIN: Final = 1.25  # With this margin, a run that is a little faster than the one before is still long enough.
 
 
 class Method(Enum):

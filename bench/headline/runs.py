@@ -23,11 +23,11 @@ from tests.support.servers.processes import HANG_S, ServerProcess, TwistedkvProc
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.server.persistence.writebehind import DELAY_S
 
-_WARM_UPS: Final = 2  # the first says how many requests the second needs
+_WARM_UPS: Final = 2  # The first warm-up determines how many requests the second one needs.
 _WARM_UP_S: Final = 1.0
 _QUOTA: Final = f"--quota-backend-bytes={8 << 30}"
 _IDLE_WINDOW_S: Final = 0.25
-_IDLE_SHARE: Final = 0.1  # of a core, for each member
+_IDLE_SHARE: Final = 0.1  # The cluster is idle if it uses less than this share of a core for each member.
 
 
 def _no_options(directory: Path) -> list[str]:

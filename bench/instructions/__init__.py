@@ -10,8 +10,8 @@ so which of them collide in that cache depends on all that was allocated before,
 
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]  # the checkout
-KEYS = 10_000  # also the number of Puts that are counted, after which the member updates its index by key
+ROOT = Path(__file__).resolve().parents[2]  # The root directory of the checkout.
+KEYS = 10_000  # This is also the number of Puts that are counted, after which the member updates its index by key.
 
 # In the member's temporary directory:
 DATA = "data"

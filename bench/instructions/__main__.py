@@ -24,7 +24,7 @@ _ADVICE = {
     f"If the change is worth its cost, {_RECORD}.",
     Verdict.FASTER: f"A recorded figure is too high, and would hide the next slowdown: {_RECORD}.",
 }
-_FUNCTIONS = 30  # in each list of --where
+_FUNCTIONS = 30  # The number of functions in each list of --where.
 
 
 def main() -> int:

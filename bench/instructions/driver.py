@@ -21,9 +21,9 @@ from twistedkv.protocols.grpc.client import GrpcClientConnection
 
 # Unlike callgrind, cachegrind does not follow calls, which would say little about Python code.
 _VALGRIND = ("valgrind", "--tool=cachegrind", "--cache-sim=no", "--quiet", "--vgdb=no", "--log-file=valgrind.log")
-_INHERITED = ("PATH", "LD_LIBRARY_PATH", "VALGRIND_LIB")  # other variables could change what Python or a library does
-_ANSWER_TIMEOUT_S = 900  # only against a process that hangs
-_MAX_STEPS = 100  # for one exchange
+_INHERITED = ("PATH", "LD_LIBRARY_PATH", "VALGRIND_LIB")  # Other variables could change what Python or a library does.
+_ANSWER_TIMEOUT_S = 900  # This timeout only guards against a process that hangs.
+_MAX_STEPS = 100  # The maximum number of steps for one exchange.
 _READ_BYTES = 1 << 16
 
 

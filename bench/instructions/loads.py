@@ -20,12 +20,12 @@ from twistedkv.protocols.grpc.client import GrpcClientConnection
 from twistedkv.scheduling.slices import in_slices
 
 VALUE_BYTES = 256
-CONNECTIONS = 50  # with one request in flight on each
+CONNECTIONS = 50  # Each connection has one request in flight.
 SEQUENTIAL_PUTS = 1_000
-WATCHERS = 10  # of all keys, each on a connection of its own
-_WARM_UP = 200  # requests, after which Python has specialised the bytecode
-_FILL_STREAMS = 10  # on each connection
-_DEFERRED_S = 11  # by then, the changes are in the database and in the backups
+WATCHERS = 10  # Each watcher watches all keys, on a connection of its own.
+_WARM_UP = 200  # After this many requests, Python has specialised the bytecode.
+_FILL_STREAMS = 10  # The number of streams on each connection while the store is filled.
+_DEFERRED_S = 11  # After this time, the changes are in the database and in the backups.
 
 _KEY_FILE = "keys"
 _BACKUPS = "backups"

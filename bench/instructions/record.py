@@ -19,12 +19,13 @@ from importlib import metadata
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-FILE = Path("bench/instructions/recorded.json")  # in a checkout
+FILE = Path("bench/instructions/recorded.json")  # The path is relative to a checkout.
 MAX_RISE = 0.03
-MAX_FALL = 0.05  # a figure that is much too high would hide the next slowdown
+MAX_FALL = 0.05  # A recorded figure that is much too high would hide the next slowdown.
 
 _LIBRARIES = ("twisted", "zope.interface", "protobuf", "sqlalchemy", "google-crc32c", "prometheus-client")
-_NATIVE = ("libpython", "libc.so", "libssl", "libcrypto", "libsqlite3")  # how their file names begin
+# The file names of the native libraries begin with these prefixes.
+_NATIVE = ("libpython", "libc.so", "libssl", "libcrypto", "libsqlite3")
 
 
 class NoReferenceError(Exception):

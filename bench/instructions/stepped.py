@@ -21,7 +21,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
-MARK_PREFIX = "mark."  # of the files; a number follows
+MARK_PREFIX = "mark."  # The name of each file is this prefix and a number.
 _DAY_S = 24 * 3600
 
 

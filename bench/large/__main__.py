@@ -39,7 +39,7 @@ _TABLES = (
     ("many keys", (Million, TenMillion), report.STARTS),
 )
 _DATA_SETS = [kind for _, kinds, _ in _TABLES for kind in kinds]
-_LOG_CHARACTERS = 1500  # of each member, shown after a failure
+_LOG_CHARACTERS = 1500  # This much of each member's log is shown after a failure.
 _BEGAN_S = time.monotonic()
 
 

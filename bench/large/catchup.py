@@ -18,8 +18,8 @@ from twistedkv.pb import rpc_pb2 as pb
 PUTS_PER_S = 2_000
 _IN_FLIGHT = 50
 _VALUE_BYTES = 256
-_SNAPSHOTS = "etcd_network_snapshot_receive_success"  # since the member's start
-_KEPT_S = 32  # both servers keep their log for half a minute after a catch-up
+_SNAPSHOTS = "etcd_network_snapshot_receive_success"  # This metric counts the snapshots since the member's start.
+_KEPT_S = 32  # Both servers keep their log for half a minute after a catch-up.
 
 
 def measure_catch_up_under_writes(data: DataSet) -> None:

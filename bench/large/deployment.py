@@ -31,9 +31,9 @@ from twistedkv.server.persistence.writebehind import DELAY_S
 ETCD, SQLITE, POSTGRESQL, MYSQL = SERVERS = ("etcd", "sqlite", "postgresql", "mysql")
 OURS = (SQLITE, POSTGRESQL, MYSQL)
 _OPTIONS = ("--max-txn-ops=1000", f"--max-request-bytes={10 << 20}", f"--quota-backend-bytes={8 << 30}")
-_ETCD_DELAY_S = 0.1  # its --backend-batch-interval
-_WINDOW_S = 0.125  # longer than the pauses in the background work of both servers
-_IDLE_SHARE = 0.04  # of a core; a process that uses less in a window is idle
+_ETCD_DELAY_S = 0.1  # This is etcd's --backend-batch-interval.
+_WINDOW_S = 0.125  # The window is longer than the pauses in the background work of both servers.
+_IDLE_SHARE = 0.04  # A process that uses less than this share of a core in a window is idle.
 _MAX_SETTLE_S = 60.0
 
 

@@ -24,7 +24,7 @@ _PREFIX = "big/"
 _PATH = f"/kv/{_PREFIX}"
 _VALUE = text_of(Random(0), 256)
 _PUTS_PER_TXN = 500
-_TIMES = 100  # a single page is too quick to be measured
+_TIMES = 100  # A single page is too quick to be measured.
 _FOLDERS = 1_000
 
 

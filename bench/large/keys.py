@@ -23,7 +23,7 @@ from twistedkv.pb.kv_pb2 import Event, KeyValue
 PREFIX = b"/registry/pods/"
 VALUE_BYTES = 256
 _PUTS_PER_TXN = 500
-_PAGE = 500  # as Kubernetes lists
+_PAGE = 500  # Kubernetes lists with this page size.
 _NEWEST = {"limit": 10, "sort_target": pb.RangeRequest.MOD, "sort_order": pb.RangeRequest.DESCEND}
 _LEASE = 1
 

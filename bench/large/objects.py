@@ -19,7 +19,7 @@ _HALF = _PREFIX + b"0/"
 _OBJECTS = 84_000
 _PUTS_PER_TXN = 50
 _WRITERS = 16
-_PAGE = 500  # as Kubernetes lists
+_PAGE = 500  # Kubernetes lists with this page size.
 
 
 class _Update(NamedTuple):

@@ -28,7 +28,7 @@ from tests.support.load.loop import LoadError
 from tests.support.servers.processes import TLSFiles
 from twistedkv.pb import rpc_pb2 as pb
 
-LEASE_TTL_S = 2  # the shortest that etcd grants with its default election timeout
+LEASE_TTL_S = 2  # The shortest TTL that etcd grants with its default election timeout.
 _RENEW_EVERY_S = 0.5
 _READ_EVERY_CPU_S = 0.005
 _MEMORY_EVERY_S = 0.01

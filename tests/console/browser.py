@@ -38,7 +38,7 @@ UNUSED_FEATURES: Final = (
 )
 WIDE: Final = (1280, 800)
 NARROW: Final = (390, 844)
-TIMEOUT_MS: Final = 20_000  # other tests run at the same time
+TIMEOUT_MS: Final = 20_000  # The timeout is long because other tests run at the same time.
 
 
 @cache

@@ -23,8 +23,8 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-SETTLE_MS: Final = 1000  # for sizes, times and other details that arrive after the text that a view waits for
-PLOTTED_S: Final = 120  # of load, so that the cluster's plots have something to show
+SETTLE_MS: Final = 1000  # The wait for sizes, times and other details that arrive after the text that a view waits for.
+PLOTTED_S: Final = 120  # The load runs this long, so that the cluster's plots have something to show.
 PROGRAMS: Final = ("auth", "billing", "checkout", "gateway", "mailer", "search")
 DATABASE: Final = "/config/production/billing/database"
 FEATURES: Final = {

@@ -14,7 +14,7 @@ TOO_WIDE: Final = """
         .filter((box) => box.scrollWidth > box.clientWidth)
         .map((box) => box.outerHTML.slice(0, 200))
 """
-VIEWS: Final = {  # and a text that is there when the view is complete
+VIEWS: Final = {  # The address of each view, and a text that is there when the view is complete.
     "keys": "config/",
     "keys/config/a-long-name/that-needs-more-than-one-line/on-a-narrow-screen": "8080",
     "keys/config/": "narrow-screen",

@@ -12,7 +12,7 @@ from tests.support.security.secrecy import PLAIN_NAMES, PLAIN_VALUES, SECRET_NAM
 from twistedkv.pb import rpc_pb2 as pb
 
 URL = "postgres://app:hunter2@db/app"
-LONG_URL = f"postgres://app:hunter2{'x' * 5000}@db/app"  # a preview ends before the @
+LONG_URL = f"postgres://app:hunter2{'x' * 5000}@db/app"  # A preview ends before the @.
 
 CALL = """async ([module, name, calls]) => {
   const found = await import(new URL(module, document.querySelector("script[type=module][src]").src));

@@ -51,7 +51,7 @@ PROGRAMS: Final = {
     "a.svg": f'<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9"><script>{MARK}</script></svg>',
     "a.js": MARK,
 }
-CLOSED: Final = 2  # the readyState of an EventSource that has given up
+CLOSED: Final = 2  # The readyState of an EventSource that has given up.
 
 
 class EmptyPage(BaseHTTPRequestHandler):

@@ -28,7 +28,7 @@ from tests.support.servers.processes import HANG_S, Etcd37Process, TwistedkvProc
 OBJECTS = 1000
 THREADS = 16
 PAGE = 100
-WRITES = 50  # acknowledged between two disturbances
+WRITES = 50  # The number of acknowledged writes between two disturbances.
 _EVENT_TTL = "--event-ttl=5s"
 _COMPACTION_INTERVAL = "--etcd-compaction-interval=1s"
 _CONSISTENT_READS = "apiserver_watch_cache_consistent_read_total"

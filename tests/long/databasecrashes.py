@@ -17,8 +17,8 @@ from twistedkv.pb import rpc_pb2 as pb
 
 ROUNDS = scaled(4)
 SEED = 2
-WRITES = 100  # acknowledged after each disturbance
-SNAPSHOT_COUNT = 1000  # entries; a standby may lag behind by as many
+WRITES = 100  # The number of acknowledged writes to wait for after each disturbance.
+SNAPSHOT_COUNT = 1000  # A standby may lag behind by this many entries.
 
 
 class HoldingAuditor(Auditor):

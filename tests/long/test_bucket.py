@@ -24,7 +24,7 @@ from twistedkv.server.backup.s3 import S3Store
 from twistedkv.storage.backend import MAX_MAIN, last_of
 
 MAX_LOSS_S = 15
-LAG_S = 2  # a follower that steps in has applied a change this much later at most
+LAG_S = 2  # A follower that steps in has applied a change at most this much later.
 
 
 def now_s() -> float:

@@ -20,7 +20,8 @@ from twistedkv.pb import rpc_pb2 as pb
 
 _DAY_S = 86400
 _LEASE_S = 3
-_STUCK_S = 30.0  # for what takes a second or a few; a clock that is followed takes 600 at least
+# The limit for steps that take a few seconds. A member that followed the wrong clock would take at least 600.
+_STUCK_S = 30.0
 
 
 class MemberWithClock(TwistedkvProcess):

@@ -19,9 +19,9 @@ from twistedkv.pb import rpc_pb2 as pb
 OPTIONS = ("--heartbeat-interval", "50", "--election-timeout", "500")
 NO_SPACE = (8, "etcdserver: mvcc: database space exceeded")
 DISK_BYTES = 512 << 20
-_LEFT_BYTES = 1 << 20  # when the disk is almost full
+_LEFT_BYTES = 1 << 20  # The free space that is left when the disk is almost full.
 _VALUE = bytes(1 << 20)
-_MOST_PUTS = 200  # a segment of the log is 64 MiB, and was allocated before
+_MOST_PUTS = 200  # A segment of the log has 64 MiB, and was allocated in advance.
 _FULL_S = HANG_S
 
 

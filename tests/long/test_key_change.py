@@ -19,8 +19,10 @@ from tests.support.servers.processes import HANG_S, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 SHUT_DOWN, WITHOUT_FLUSHING = 0x8004587D, 2  # EXT4_IOC_SHUTDOWN and its flag, in Linux's include/uapi/linux/ext4.h
-ROWS = 5_000  # ten steps
-WRITES_BEFORE_CUT = (1, 20, 60, 90, 120, None)  # in each change; None: until the member says that it is complete
+ROWS = 5_000  # A key change rewrites these rows in ten steps.
+# The number of writes before the power cut in each key change. None means until the member says that the change is
+# complete.
+WRITES_BEFORE_CUT = (1, 20, 60, 90, 120, None)
 
 
 def run(*command: object) -> None:

@@ -26,7 +26,7 @@ from tests.support.servers.standby import StandbyProcess
 from twistedkv.client import BlockingClient, Key
 from twistedkv.pb import rpc_pb2 as pb
 
-TAKEOVER_S = 20.0  # it takes 10, and somewhat longer on a busy machine
+TAKEOVER_S = 20.0  # A takeover takes 10 seconds, and somewhat longer on a busy machine.
 PREFIX = b"w"
 WRITERS = 4
 

@@ -27,8 +27,9 @@ from tests.support.servers.processes import (
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event
 
-PAUSE_S = 0.02  # between two writes, which makes almost 50 a second
-NOT_STRICT = "--strict-reconfig-check=false"  # else each change waits until all have been connected for five seconds
+PAUSE_S = 0.02  # The pause between two writes, which gives almost 50 writes a second.
+# Without this option, each membership change waits until all members have been connected for five seconds.
+NOT_STRICT = "--strict-reconfig-check=false"
 SHORT_LOG = (
     "--snapshot-count=20",
     "--snapshot-catchup-entries=5",

@@ -30,7 +30,7 @@ _RECOVERY_S = TTL_S + 5.0
 _LONGEST_OUTAGE_S = 2.0 * TTL_S
 _PREFIX = MIRRORED.rstrip("/").encode()
 _ALL = {"key": MIRRORED.encode(), "range_end": _PREFIX + b"0"}
-_COMPACTED = 11  # by an earlier attempt
+_COMPACTED = 11  # The status code if an earlier attempt has already compacted the revision.
 
 
 class Worker:

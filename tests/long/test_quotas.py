@@ -17,8 +17,8 @@ from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 
 KEYS = 1_000_000
 ROUNDS = 10
-MAX_CPU_S = 0.02  # of the member, for one Set; to visit each key would take ten times as long
-MAX_WAIT_S = 0.25  # of another client, on a busy machine
+MAX_CPU_S = 0.02  # The member's CPU time for one Set. Visiting each key would take ten times as long.
+MAX_WAIT_S = 0.25  # The longest that another client may wait, on a busy machine.
 
 
 class ManyKeysTests(ServerCase):

@@ -26,7 +26,7 @@ from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, TLSFiles
 from twistedkv.pb import rpc_pb2 as pb
 
-_ATTEMPTS = 5  # to kill a member before it saves its changes, which it does within a second
+_ATTEMPTS = 5  # The number of attempts to kill a member before it saves its changes, which it does within a second.
 
 
 class EarlierMember(Member, EarlierProcess):

@@ -20,7 +20,7 @@ from tests.support.servers.processes import HANG_S, Etcd37Process, ServerProcess
 from tests.support.servers.relay import Relay
 from twistedkv.client.discovery.outages import GRACE_S
 
-_TTL_S: Final = 10  # the default
+_TTL_S: Final = 10  # The default TTL.
 _INSTANCES: Final = (8081, 8082, 8083)
 _REGISTER: Final = (
     "tkv service register web 127.0.0.1:{0} --check http://127.0.0.1:{0}/ --"

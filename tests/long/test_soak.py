@@ -9,7 +9,8 @@ from tests.support.servers.processes import TwistedkvProcess
 
 _SOAK_SECONDS = scaled(10)
 _THOROUGH_S = 60.0
-_MOST_GROWTH_BYTES = 48 << 20  # of a server's memory, while 500 bytes a put are not read by one of its watchers
+# How much a server's memory may grow while one of its watchers leaves 500 bytes for each put unread.
+_MOST_GROWTH_BYTES = 48 << 20
 _VISITS = scaled(20)
 _MOST_GROWTH_BY_VISITS_BYTES = 4 << 20
 

@@ -13,9 +13,9 @@ from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S
 from twistedkv.app.pki.files.signing import is_due
 
-_STEP_DAYS = 113  # less than the third of a year in which a certificate is due
+_STEP_DAYS = 113  # A step is shorter than the third of a year in which a certificate is due for renewal.
 _STEPS = 39
-_SLEEP = 3  # steps between two uses of the sleeping client, and two runs of the timer
+_SLEEP = 3  # The number of steps between two uses of the sleeping client, and between two runs of the timer.
 
 
 class TwelveYearsTests(ManagedCase):

@@ -11,7 +11,7 @@ import etcd
 from tests.support.clients.pythonetcd import TIMEOUT_S, Aside, PythonEtcdCase
 from tests.support.clients.v2 import V2Client, form
 
-_HISTORY = 1000  # events that etcd's v2 store keeps
+_HISTORY = 1000  # etcd's v2 store keeps this many events.
 
 
 class HistoryTests(PythonEtcdCase):

@@ -17,7 +17,7 @@ from twistedkv.storage.mysql.dialect import STATE_LOCK
 from twistedkv.storage.mysql.log import WAL_LOCK, MySQLWithLog
 from twistedkv.storage.mysql.url import parse
 
-DURABLE = ("--skip-log-bin",)  # the log refuses a server that does not sync each commit
+DURABLE = ("--skip-log-bin",)  # The log refuses a server that does not sync each commit.
 
 
 @cache

@@ -16,7 +16,7 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.storage.postgresql.dialect import LOCK_WAIT_S
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, WAL_LOCK, keys_of
 
-WRITES = 100  # acknowledged between two disturbances
+WRITES = 100  # The number of acknowledged writes between two disturbances.
 
 
 class LogInStorageTests(LogInStorageCase):

@@ -16,7 +16,7 @@ from twistedkv.storage.postgresql.dialect import PostgreSQL
 from twistedkv.storage.sql.backend import SQLBackend
 
 ROWS = 2_000
-PREPARED_AFTER = 12  # executions; the driver prepares a statement after five, and the server plans it five more times
+PREPARED_AFTER = 12  # The driver prepares a statement after five executions, and the server plans it five more times.
 EXPLAIN_ALL = "LOAD 'auto_explain'; " + "; ".join(
     f"SET auto_explain.log_{setting}"
     for setting in ("min_duration=0", "analyze=on", "buffers=on", "timing=off", "format=json", "level=warning")

@@ -16,7 +16,7 @@ from tests.simulation.machines.machine import Machine
 from tests.simulation.machines.network import SimulatedNetwork
 from twistedkv.app.data.urls import recorded_storage
 
-LONGEST_S = 6.0  # maximum duration of a fault
+LONGEST_S = 6.0  # The maximum duration of a fault.
 _YEAR_S = 365 * 86_400
 CLOCK_JUMPS_S = (-3 * _YEAR_S, -600, 300, 2 * _YEAR_S, 12 * _YEAR_S)
 

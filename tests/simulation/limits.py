@@ -22,7 +22,7 @@ from twistedkv.server.watch import hub
 from twistedkv.state.v2 import history
 from twistedkv.storage.mvcc import recentrevisions
 
-MESSAGE_BYTES = 5_000  # of the entries in one append
+MESSAGE_BYTES = 5_000  # The limit for the size of the entries in one append.
 
 
 def lowered_limits() -> MonkeyPatcher:

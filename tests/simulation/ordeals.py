@@ -19,9 +19,9 @@ from twistedkv.pb.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, PUT
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest
 
 LASTS_S = 14.0
-GAP_S = 12 * ELECTION_S  # the longest time in which the prober may get nothing done
+GAP_S = 12 * ELECTION_S  # The longest time in which the prober may get nothing done.
 TTL_S = 2
-_NETWORK_DISK_S = 0.005  # a log on such a disk is written by its own thread
+_NETWORK_DISK_S = 0.005  # A log on a disk that is this slow is written by its own thread.
 
 
 class Kind(NamedTuple):

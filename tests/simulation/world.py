@@ -41,10 +41,10 @@ from twistedkv.raft.messages import Message, MessageType
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.wal.files import WALFailedError
 
-TRACE_LINES = 400  # number of events shown after a failure
-SETTLE_S = 100.0  # maximum time to recover after the last fault
-_MEMORY = "/dev/shm"  # exists on Linux
-EXPECTED_FAILURES = (PowerCut, WALFailedError)  # may be logged with a traceback
+TRACE_LINES = 400  # The number of events that are shown after a failure.
+SETTLE_S = 100.0  # The maximum time to recover after the last fault.
+_MEMORY = "/dev/shm"  # Linux has this file system in memory.
+EXPECTED_FAILURES = (PowerCut, WALFailedError)  # These errors may be logged with a traceback.
 
 
 class Event(NamedTuple):

@@ -9,7 +9,7 @@ from tests.support.manual.documentation import DocumentationCase
 
 _PROGRAM = re.compile(r"^```python\n.*?^```$", re.DOTALL | re.MULTILINE)
 _WITH_CURL = re.compile(r"^```console\n\$ curl .*?^```$", re.DOTALL | re.MULTILINE)
-_PRINTED = re.compile(r"print\(.*\)  # (.*\n)")  # the comment is the output
+_PRINTED = re.compile(r"print\(.*\)  # (.*\n)")  # The comment is the output.
 
 
 def with_command_to_run_it(program: re.Match[str]) -> str:

@@ -436,7 +436,7 @@ TARGETS: Final[dict[str, FuzzTarget]] = {
     "definitions": FuzzTarget(lambda: [_DEFINITION], _read_definition),
 }
 
-HANG_S: Final = 1.0  # of CPU time, for one input
+HANG_S: Final = 1.0  # An input that takes more CPU time than this counts as a hang.
 
 Edit = tuple[int, int, bytes]
 

@@ -8,7 +8,8 @@ from functools import wraps
 from twisted.trial.unittest import SynchronousTestCase
 
 TIMEOUT_S = 300.0
-_REPEAT_S = 30.0  # the cleanups may hang, too, or the code under test may catch the error
+# The timer fires again at this interval: the cleanups may hang, too, or the code under test may catch the error.
+_REPEAT_S = 30.0
 _LONG_TIERS = ("tests.long.", "tests.install.", "tests.kubernetes.")
 
 

@@ -37,7 +37,7 @@ SETUP: Final[tuple[Message, ...]] = (
     pb.PutRequest(key=b"z", lease=OTHER_LEASE),
     pb.AuthEnableRequest(),
 )
-REQUESTS: Final[dict[Method[Message, Message], Sequence[Message]]] = {  # other methods get an empty request
+REQUESTS: Final[dict[Method[Message, Message], Sequence[Message]]] = {  # Other methods get an empty request.
     methods.RANGE: [pb.RangeRequest(key=b"k"), pb.RangeRequest(key=b"k", range_end=b"\0")],
     methods.RANGE_STREAM: [pb.RangeRequest(key=b"k"), pb.RangeRequest(key=b"k", range_end=b"\0")],
     methods.PUT: [

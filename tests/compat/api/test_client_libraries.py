@@ -20,7 +20,8 @@ from tests.support.servers.processes import HANG_S, Etcd37Process, EtcdProcess, 
 
 _GUESTS = ROOT / "tests/support/clients/guests"
 _PROTOC_PYTHON = ROOT / ".venv" / "protoc" / "bin" / "python"
-_CA_OVERRIDES = ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE")  # of requests, stronger than what its caller says
+# In the requests library, these variables override the CA that the caller specifies.
+_CA_OVERRIDES = ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE")
 _NODE_PACKAGE = "etcd3@1.1.2"
 
 

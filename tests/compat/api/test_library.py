@@ -14,7 +14,7 @@ from twistedkv.client import Change, Client, Key
 from twistedkv.client.kv.changes import Changes
 from twistedkv.errors import Code, KVError
 
-_ROUNDS = 3  # each member once
+_ROUNDS = 3  # There is one round for each member.
 _TRANSIENT = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
 
 

@@ -13,7 +13,7 @@ from tests.support.servers.cluster import until
 from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
 from tests.support.servers.production import BACKUPS, ENCRYPTION, QUOTAS
 
-NOT_IN_3_5 = {  # of a member alone: since which release of etcd
+NOT_IN_3_5 = {  # Metrics of a single member that etcd 3.5 lacks, each with the first release of etcd that has it.
     "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds": "3.7",
     "etcd_debugging_server_watch_send_loop_progress_duration_seconds": "3.7",
     "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds": "3.7",
@@ -23,7 +23,7 @@ NOT_IN_3_5 = {  # of a member alone: since which release of etcd
     "etcd_server_range_duration_seconds": "3.6",
     "etcd_server_request_duration_seconds": "3.7",
 }
-OWN = {  # without TLS and peers
+OWN = {  # The metrics that only twistedkv has, on a member without TLS and peers.
     "twistedkv_auto_compaction_retention",
     "twistedkv_build_info",
     "twistedkv_database_backlog_bytes",
@@ -41,7 +41,7 @@ OWN = {  # without TLS and peers
     "twistedkv_storage_several_primaries",
     "twistedkv_stuck_seconds",
 }
-NOT_OURS = {  # beginning of the names: why we do not have them
+NOT_OURS = {  # Prefixes of the metrics that twistedkv does not have, each with the reason.
     "go_": "we are not written in Go",
     "etcd_server_go_version": "we are not written in Go",
     "promhttp_": "Go's scrape handler describes itself",

@@ -12,7 +12,7 @@ from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import HANG_S, Etcd37Process, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
-MAX_REQUEST_BYTES = 20_000  # so that few keys give parts of changing length
+MAX_REQUEST_BYTES = 20_000  # The limit is small, so that a few keys give parts of varying length.
 
 
 class RangeStreamTests(ServerCase):

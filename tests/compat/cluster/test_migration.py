@@ -7,7 +7,7 @@ from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import successor_of, until
 from tests.support.servers.processes import EtcdProcess, ServerProcess, TwistedkvProcess
 
-_PAUSE_S = 0.05  # between two writes
+_PAUSE_S = 0.05  # The pause between two writes.
 
 
 class MigrationTests(ServerCase):

@@ -16,7 +16,8 @@ from tests.support.servers.cluster import start_together
 from tests.support.servers.processes import HANG_S, EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess, free_ports
 from twistedkv.app.pki.files.directory import KeyPairFiles
 
-PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes(3) + b"\x04" + bytes(5)  # with an empty SETTINGS frame
+# The HTTP/2 preface, with an empty SETTINGS frame.
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes(3) + b"\x04" + bytes(5)
 
 
 class SeparatePorts(ServerProcess):

@@ -19,9 +19,10 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.raft.messages import EntryType, MessageType, Role
 
-KEPT_ENTRIES = 5000  # behind a snapshot, for members that are slow (etcd server/etcdserver/server.go)
+# etcd keeps this many entries behind a snapshot, for slow members (etcd server/etcdserver/server.go).
+KEPT_ENTRIES = 5000
 BOLT_MAGIC = bytes.fromhex("edda0ced")  # 16 bytes into the file
-PUT = b"\x22"  # the tag of InternalRaftRequest.put, which comes first in it
+PUT = b"\x22"  # The tag of InternalRaftRequest.put, which comes first in it.
 
 
 class MemberOfEtcdTests(ServerCase, TestCase):

@@ -49,7 +49,8 @@ from twistedkv.state.v2.text import decode, encode
 from twistedkv.storage.backend import Backend, Batch, RevisionTime
 from twistedkv.storage.memory import MemoryBackend
 
-KEPT_ENTRIES = 5000  # behind a snapshot, for members that are slow (etcd server/etcdserver/server.go)
+# etcd keeps this many entries behind a snapshot, for slow members (etcd server/etcdserver/server.go).
+KEPT_ENTRIES = 5000
 CLUSTER = 0xC1
 OURS = 0xA
 EVERYTHING = pb.RangeRequest(key=b"\0", range_end=b"\0")

@@ -15,7 +15,7 @@ from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, EtcdProcess, TwistedkvProcess
 
 _EVENT_TIMEOUT_S = HANG_S
-_SILENCE_S = 0.3  # nothing is to come, and there is no event to tell that by
+_SILENCE_S = 0.3  # How long to wait when no response is expected; no event could confirm that none will come.
 _HISTORY = 1000
 _MOST_SHOWN = 12
 

@@ -19,10 +19,10 @@ from twistedkv.pb.methods import COMPACT, MEMBER_ADD, MEMBER_PROMOTE, MEMBER_REM
 from twistedkv.raft.messages import ProposalDropped
 
 MAX_MEMBERS = 6
-MIN_VOTERS = 3  # before one is removed
-PATIENCE_S = 12.0  # longer than any response takes
-UNSURE_S = 15.0  # pause after a change with an unknown outcome
-DOWN_S = 4.0  # maximum time until the machine of a removed member is switched off
+MIN_VOTERS = 3  # A voter is removed only if there are at least this many.
+PATIENCE_S = 12.0  # This timeout is longer than any response takes.
+UNSURE_S = 15.0  # The pause after a change with an unknown outcome.
+DOWN_S = 4.0  # The maximum time until the machine of a removed member is switched off.
 
 
 class Administrator(Actor):

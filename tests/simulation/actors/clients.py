@@ -19,7 +19,7 @@ from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeR
 
 FIRST_KEY, END_KEY = b"k", b"m"  # all keys of the simulation are in this range
 
-_REFUSALS = (NoSpaceError, LeaseNotFoundError, CompactedError)  # errors after which nothing was changed
+_REFUSALS = (NoSpaceError, LeaseNotFoundError, CompactedError)  # After these errors, nothing was changed.
 
 
 class SimulatedClient(Actor):

@@ -9,7 +9,7 @@ from tests.simulation.checks.truth import Violation
 from twistedkv.pb.diagnosis_pb2 import InspectRequest, Rehearsal, RehearseRequest
 from twistedkv.pb.methods import INSPECT, REHEARSE
 
-_LINKS_S = 10.0  # the longest that a round of tests takes; a call may join one that has begun
+_LINKS_S = 10.0  # The longest that a round of tests takes; a call may join one that has begun.
 
 
 class Doctor(Actor):

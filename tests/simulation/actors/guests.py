@@ -31,8 +31,8 @@ from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.state.auth.store import ROOT
 
 PATIENCE_S = 8.0
-CLOSED_WITHIN_S = 5.0  # the connections of a revoked certificate; docs/certificates.md
-STAYS_S = 12.0  # how long a guest goes on trying
+CLOSED_WITHIN_S = 5.0  # The connections of a revoked certificate are closed within this time (docs/certificates.md).
+STAYS_S = 12.0  # How long a guest keeps trying.
 
 _ALL_KEYS = pb.RangeRequest(key=FIRST_KEY, range_end=END_KEY)
 

@@ -37,7 +37,7 @@ TENANTS = ("a", "b")
 PATIENCE_S = 5.0
 
 _ALL_TENANTS = b"l-"
-_NAMES = (b"0", b"1", b"2", b"in/0", b"in/1", b"in/2")  # of a tenant's keys
+_NAMES = (b"0", b"1", b"2", b"in/0", b"in/1", b"in/2")  # The names of a tenant's keys.
 _PREFIX_LIMITS = {"keys": (0, 2, 4, 8), "size_bytes": (100, 400, 1000)}
 _USER_LIMITS = {"writes": (0, 2, 50, 50), "reads": (0, 2, 50, 50), "watches": (0, 1, 5), "leases": (0, 1, 2)}
 

@@ -16,8 +16,8 @@ from twistedkv.pb.kv_pb2 import Event as WatchEvent
 from twistedkv.pb.methods import WATCH
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse
 
-IDLE_S = 3.0  # interval at which a client requests the progress of its watch, or tries another member
-LOOK_S = 0.25  # between two looks at whether the watch has ended
+IDLE_S = 3.0  # The interval at which a client requests the progress of its watch, or tries another member.
+LOOK_S = 0.25  # The interval between two checks of whether the watch has ended.
 
 
 class SimulatedWatcher(Actor):

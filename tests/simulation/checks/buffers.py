@@ -16,7 +16,7 @@ from twistedkv.server.persistence import database
 from twistedkv.server.watch import backlog as watch_backlog
 from twistedkv.state.v2 import history
 
-_ENTRY_BYTES = 4_000  # the largest that a simulated client makes
+_ENTRY_BYTES = 4_000  # The size of the largest entry that a simulated client creates.
 
 
 class _Buffer(NamedTuple):

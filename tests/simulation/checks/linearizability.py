@@ -24,7 +24,7 @@ class OperationKind(Enum):
     GET = "get"
     PUT = "put"
     DELETE = "delete"
-    SWAP = "swap"  # put ``value`` if the key has ``expected``, otherwise get
+    SWAP = "swap"  # Put ``value`` if the key has ``expected``, and otherwise get.
 
 
 class Unseen(Enum):

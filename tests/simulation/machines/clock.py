@@ -15,9 +15,9 @@ from twisted.internet.protocol import ServerFactory
 from twisted.internet.task import Clock
 from zope.interface import implementer
 
-START_S = 1_000_000.0  # of the monotonic clock
-EPOCH_S = 1_800_000_000.0  # the time of day at the start
-_PAUSED_S = 0.05  # between two looks at the reason for a pause
+START_S = 1_000_000.0  # The initial value of the monotonic clock.
+EPOCH_S = 1_800_000_000.0  # The time of day at the start.
+_PAUSED_S = 0.05  # The interval between two checks of the reason for a pause.
 
 
 class PowerCut(BaseException):

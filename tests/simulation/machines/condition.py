@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-QUICK_S = 0.0002  # for a sync, a transaction, or a request to the bucket
+QUICK_S = 0.0002  # The usual duration of a sync, a transaction, or a request to the bucket.
 
 
 @dataclass

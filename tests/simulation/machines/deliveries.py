@@ -16,9 +16,9 @@ from twistedkv.protocols.peer.receiver import PeerReceiver, SnapshotSink
 from twistedkv.raft.messages import Message
 from twistedkv.raft.wire import decode_message, encode_message
 
-NOTICE_S = 5.0  # a connection without data counts as lost after this time; etcd rafthttp, ConnReadTimeout
-LIMIT_S = 60.0  # maximum time for a snapshot
-PIECE_BYTES = 16 * 1024  # part of a snapshot; small, so that the transfer can be interrupted
+NOTICE_S = 5.0  # A connection without data counts as lost after this time (etcd rafthttp, ConnReadTimeout).
+LIMIT_S = 60.0  # The maximum time for a snapshot.
+PIECE_BYTES = 16 * 1024  # A snapshot is sent in small pieces, so that the transfer can be interrupted.
 
 Site = Callable[[str, str, bytes], Deferred[CompleteResponse]]
 

@@ -17,8 +17,8 @@ from twistedkv.storage.wal import files as wal
 from twistedkv.storage.wal.disk import Disk
 
 SECTOR_BYTES = 512
-SEGMENT_BYTES = 16 * 1024  # of the log; small, so that segments are often created and deleted
-NOTICEABLE_S = 0.01  # syncs on the reactor's thread that take at least this long pause the process
+SEGMENT_BYTES = 16 * 1024  # The log's segments are small, so that they are often created and deleted.
+NOTICEABLE_S = 0.01  # Syncs on the reactor's thread that take at least this long pause the process.
 
 
 class SimulatedDisk(Disk):

@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 
 from twistedkv.storage.sql.schema import STATE
 
-_TABLES = sorted(table.name for table in STATE)  # in the order of a dump
+_TABLES = sorted(table.name for table in STATE)  # The tables, in the order of a dump.
 _RECORDS = [name for name in _TABLES if name.startswith("bucket_")]
 
 

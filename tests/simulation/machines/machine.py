@@ -12,7 +12,7 @@ from tests.simulation.machines.process import Process
 from twistedkv.config.options import Config
 from twistedkv.server.member import Member
 
-RESTART_S = 1.0  # delay after a failed start
+RESTART_S = 1.0  # The delay after a failed start.
 
 
 class _WrongBit(NamedTuple):

@@ -15,7 +15,7 @@ from tests.simulation.machines.clock import ProcessTime
 from tests.simulation.machines.condition import Device
 from twistedkv.server.persistence.worker import WorkerStoppedError
 
-HANGING_S = 0.1  # between two looks at a device that hangs
+HANGING_S = 0.1  # The interval between two checks of a device that hangs.
 
 
 class SimulatedWorker:

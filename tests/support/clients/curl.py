@@ -17,7 +17,7 @@ from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, TLSFiles
 
 WANTS_EVENTS: Final = ("-H", "Accept: text/event-stream")
-FOR_EVER: Final = "wait=1h"  # a poll that does not end by itself during a test
+FOR_EVER: Final = "wait=1h"  # A poll with this query does not end by itself during a test.
 
 
 class Response(NamedTuple):

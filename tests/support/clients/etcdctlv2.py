@@ -19,7 +19,7 @@ from tests.support.etcd import REFERENCE
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, ServerProcess
 
-TIMEOUT_S = HANG_S  # that one command may take
+TIMEOUT_S = HANG_S  # The time that one command may take.
 
 
 class V2CommandResult(NamedTuple):

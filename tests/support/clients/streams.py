@@ -21,7 +21,7 @@ from tests.support.clients.v3 import CallResult, GrpcioClient, Rpc, connect_http
 from tests.support.servers.processes import HANG_S, ServerProcess
 
 _JOIN_TIMEOUT_S = HANG_S
-_IDLE_TIMEOUT_S = 300.0  # of a gateway stream on which nothing comes
+_IDLE_TIMEOUT_S = 300.0  # The timeout of a gateway stream on which nothing arrives.
 
 
 class ResponseStream:

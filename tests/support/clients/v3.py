@@ -23,7 +23,7 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb import v3election_pb2, v3lock_pb2
 
 TIMEOUT_S = HANG_S
-_MESSAGE_LIMIT = 64 << 20  # ours: what a server refuses is for the server to say
+_MESSAGE_LIMIT = 64 << 20  # The client's own limit is high, so that it is the server that refuses large messages.
 
 
 class Rpc(NamedTuple):

@@ -21,9 +21,9 @@ Parts = Mapping[str, object]
 class Kind(Enum):
     """What is compared. Each kind has a test in which all its allowed differences occur."""
 
-    SERVERS = "requests to servers"  # test_differential.py
-    HTTP = "HTTP requests that do not depend on data"  # test_http.py
-    BODIES = "whether a JSON body is accepted"  # test_jsonpb.py
+    SERVERS = "requests to servers"  # See test_differential.py.
+    HTTP = "HTTP requests that do not depend on data"  # See test_http.py.
+    BODIES = "whether a JSON body is accepted"  # See test_jsonpb.py.
 
 
 @dataclass(frozen=True, slots=True)

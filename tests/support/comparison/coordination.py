@@ -20,8 +20,9 @@ from twistedkv.pb import v3election_pb2 as election
 from twistedkv.pb import v3lock_pb2 as lock
 
 LEASES = (1, 2, 7, 77, 0xABCDEF, -5, 2**63 - 1)
-NO_LEASE = 4242  # never granted
-_TTLS = (300, 3000, 30_000, 300_000, 9_000_000_000)  # far apart: the order by remaining time stays as granted
+NO_LEASE = 4242  # This lease is never granted.
+# The TTLs are far apart, so that the order of the leases by remaining time stays as granted.
+_TTLS = (300, 3000, 30_000, 300_000, 9_000_000_000)
 _BAD_TTLS = (9_000_000_001, 2**63 - 1)
 LOCKS = (b"m1", b"m2")
 ELECTIONS = (b"e1", b"e2")

@@ -47,8 +47,8 @@ COMPARED_HEADERS = (
 )
 """What a client can act on. etcd also returns its own HTTP headers as ``Grpc-Metadata-*``, in ways that depend on TLS;
 the documented one, ``Grpc-Metadata-Content-Type``, is in every successful response."""
-_HASH_TRIES = 300  # a background compaction is done long before so many questions are answered
-_CHECK_EVERY = 250  # steps between comparisons of the whole store
+_HASH_TRIES = 300  # A background compaction is done long before this many requests are answered.
+_CHECK_EVERY = 250  # The number of steps between comparisons of the whole store.
 
 
 class HashingProcess(TwistedkvProcess):

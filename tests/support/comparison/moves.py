@@ -13,7 +13,7 @@ from tests.support.servers.processes import EtcdProcess, ServerFailed, ServerPro
 
 AS_ROOT = "--user=root:secret"
 QUICK = "--bcrypt-cost=4"
-_UNKNOWN = "unknown method"  # said by etcd 3.4 to newer questions
+_UNKNOWN = "unknown method"  # etcd 3.4 responds to newer methods with this text.
 HISTORY = (
     "put a 1",
     "lease grant 600",

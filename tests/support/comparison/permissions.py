@@ -23,7 +23,7 @@ from twistedkv.pb.auth_pb2 import Permission, UserAddOptions
 
 ROOT = "root"
 _REFUSALS = ("permission denied", "user name is empty", "invalid auth token", "user name not found")
-_INTERNAL = "auth: "  # begins the texts of errors inside etcd
+_INTERNAL = "auth: "  # The texts of errors inside etcd begin with this.
 _USERS = ("ann", "bob", "cat")
 _ROLES = ("one", "two", "three")
 _PASSWORDS = ("pw", "pw", "other")

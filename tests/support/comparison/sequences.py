@@ -61,10 +61,11 @@ from twistedkv.pb import v3election_pb2 as election
 
 REFERENCE_TIMEOUT_S = HANG_S
 SUBJECT_TIMEOUT_S = HANG_S
-_REST_EVERY = 25  # actions between comparisons of all streams
+_REST_EVERY = 25  # The number of actions between comparisons of all streams.
 _WITNESS = -1
-_TTL_SLACK_S = 3  # what remains of a lease is asked at slightly different times
-_EVENTS_REVISION = re.compile(rb'"revision":"\d+",(.*"events":)')  # of the header; in a replay it is the moment's
+_TTL_SLACK_S = 3  # The servers are asked for the remaining time of a lease at slightly different times.
+# This matches the revision in the header, which in a replay depends on the timing.
+_EVENTS_REVISION = re.compile(rb'"revision":"\d+",(.*"events":)')
 _JSON_TTL = re.compile(rb'"TTL":"\d+"')
 
 

@@ -16,7 +16,7 @@ from twistedkv.pb import rpc_pb2 as pb
 
 _QUICK: Final = ("--bcrypt-cost=4",)
 _STEPS: Final = 600
-_ENOUGH_REFUSALS: Final = 20  # so that the test means something
+_ENOUGH_REFUSALS: Final = 20  # With fewer refusals than this, the test would mean little.
 
 
 class UsersCase(ServerCase):

@@ -23,12 +23,12 @@ COMPARED_HEADERS = (
 """Equal by value, and as often there."""
 SPELLED_HEADERS = ("X-Etcd-Cluster-Id", "X-Etcd-Index", "X-Raft-Index", "X-Raft-Term")
 """There or not, in this spelling; of all but the second the values are a server's own."""
-_APART_S = 10.0  # how far the ends of one key may be apart: the time between two requests, on a busy machine
+_APART_S = 10.0  # How far the expiry times of one key may be apart: the time between two requests, on a busy machine.
 _TTL_APART_S = 1
 _BEFORE_BYTES, _AFTER_BYTES = 300, 300  # of a body in a report
 _EXPIRATION = re.compile(rb'"expiration":"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.\d{0,8}[1-9])?Z"')  # RFC 3339, as Go's
 _TTL = re.compile(rb'"ttl":(-?\d+)')
-_OVERDUE = re.compile(rb',"ttl":-\d+')  # in the event of an end that came late
+_OVERDUE = re.compile(rb',"ttl":-\d+')  # The event of a late expiry has a negative TTL.
 _SORTED = re.compile(rb"^sorted=(?:1|[tT]|true|TRUE|True)$")
 _HEX_ID = re.compile(rb'"[0-9a-f]{10,16}"')
 _LOOPBACK = re.compile(rb"127\.0\.0\.1:\d+")

@@ -23,7 +23,8 @@ from tests.support.comparison.v2pair import ComparedServers, OpenPoll, Parted, p
 from tests.support.servers.processes import EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess
 from tests.support.servers.shared import V2_OPTIONS, start_for_v2, start_shared
 
-_NOT_STRICT = "--strict-reconfig-check=false"  # else a young member refuses changes
+# Without this option, a member that has just started refuses membership changes.
+_NOT_STRICT = "--strict-reconfig-check=false"
 TABLES = {
     "directories": DIRECTORIES,
     "parameters": PARAMETERS,
@@ -32,7 +33,7 @@ TABLES = {
     "sizes": SIZES,
     "pages": PAGES,
 }
-_CHECK_EVERY = 100  # steps between comparisons of the whole tree
+_CHECK_EVERY = 100  # The number of steps between comparisons of the whole tree.
 
 
 @dataclass(frozen=True, slots=True)

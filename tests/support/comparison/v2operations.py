@@ -49,12 +49,12 @@ _FLAGS = (b"recursive", b"sorted", b"wait", b"dir", b"quorum", b"stream", b"noVa
 _NUMBERS = (b"prevIndex", b"waitIndex", b"ttl")
 _TRUE = (b"true", b"true", b"true", b"1", b"t", b"T", b"TRUE", b"True")
 _FALSE = (b"false", b"0", b"f", b"F", b"FALSE", b"False")
-_ESCAPED = re.compile(rb"%([89A-F][0-9A-F])")  # what is no ASCII
+_ESCAPED = re.compile(rb"%([89A-F][0-9A-F])")  # This matches escaped bytes that are not ASCII.
 _MOST_DEPTH = 4
-_HISTORY = 1000  # events that etcd keeps
+_HISTORY = 1000  # etcd keeps this many events.
 _SHORT_TTL_S = 2
 _MOST_WATCHES = 8
-_REMEMBERED = 60  # paths that come up again
+_REMEMBERED = 60  # The number of recent paths that may be used again.
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from tests.support.comparison.v2operations import TOP, Open, joined, path_of, ta
 from tests.support.servers.processes import HANG_S
 
 _EVENT_TIMEOUT_S = HANG_S
-_MOST_MARKERS = 20  # events to reach a waitIndex that is still to come
+_MOST_MARKERS = 20  # The maximum number of events that are created to reach a future waitIndex.
 _NOT_A_DIRECTORY = 104
 
 

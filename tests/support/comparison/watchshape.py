@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from tests.support.comparison.differential import masked
 from twistedkv.pb import kv_pb2
 
-NEVER = 2**63  # a revision that no store reaches
+NEVER = 2**63  # A revision that no store reaches.
 
 
 @dataclass(slots=True)

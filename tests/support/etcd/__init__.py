@@ -16,9 +16,9 @@ from typing import Final
 
 from tests.support.install.cache import build_once, cached
 
-REFERENCE: Final = "3.5.33"  # the default for comparisons: the last release with the v2 API
+REFERENCE: Final = "3.5.33"  # The default for comparisons: the last release with the v2 API.
 V3_6: Final = "3.6.14"
-V3_7: Final = "3.7.4"  # the release whose v3 API twistedkv implements
+V3_7: Final = "3.7.4"  # The release whose v3 API twistedkv implements.
 VERSIONS: Final = (REFERENCE, V3_6, V3_7)
 
 _MODULES: Final = ("go.etcd.io/etcd/server/v3", "go.etcd.io/etcd/etcdctl/v3", "go.etcd.io/etcd/etcdutl/v3")

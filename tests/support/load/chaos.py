@@ -31,15 +31,15 @@ from twistedkv.pb import rpc_pb2 as pb
 OPTIONS = ("--snapshot-count", "500", "--snapshot-catchup-entries", "100")
 """Small enough that a member which is away for a moment needs a snapshot."""
 
-ELECTION_TIMEOUT_S = 1.0  # the default
+ELECTION_TIMEOUT_S = 1.0  # The default election timeout.
 WRITERS = 6
 LEASES = (0x1EA5E, 0x2EA5E)
 LEASE_TTL_S = 6
 _WRITE_PAUSE_S = 0.02
 _READ_PAUSE_S = 0.02
-_IDLE_PAUSE_S = 0.05  # of the writers that measure how long nobody could write
+_IDLE_PAUSE_S = 0.05  # The pause of the writers that measure how long nobody could write.
 _IDLE_TIMEOUT_S = 0.3
-_RECOVERY_S = HANG_S  # from the end of a fault to the next acknowledged writes
+_RECOVERY_S = HANG_S  # The time limit from the end of a fault to the next acknowledged writes.
 _CATCH_UP_S = HANG_S
 _COMPACTED = 11  # OUT_OF_RANGE
 _TROUBLE = re.compile(r"^.*(?:Traceback \(most recent call last\)|#critical|Unhandled).*$", re.MULTILINE)

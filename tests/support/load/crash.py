@@ -27,7 +27,7 @@ _KEYS = [b"key/%02d" % n for n in range(48)]
 _ALL = {"key": b"\x00", "range_end": b"\x00"}
 _UNAVAILABLE = 14
 _WRITES_TIMEOUT_S = HANG_S
-_WRITES = (20, 300)  # acknowledged in one round before the kill, at least and at most
+_WRITES = (20, 300)  # The minimum and maximum number of acknowledged writes in one round before the kill.
 
 
 class Violation(AssertionError):

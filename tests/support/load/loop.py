@@ -8,8 +8,8 @@ import ssl
 from contextlib import suppress
 from typing import Protocol
 
-_READ_BYTES = 1 << 16  # far more makes Python allocate and map anew for each read
-_RECORD_BYTES = 1 << 14  # the most that one TLS record holds (RFC 8446 §5.1)
+_READ_BYTES = 1 << 16  # A much larger size makes Python allocate and map new memory for each read.
+_RECORD_BYTES = 1 << 14  # The most that one TLS record holds (RFC 8446 §5.1).
 _CONNECT_TIMEOUT_S = 10.0
 _POLL_S = 0.05
 

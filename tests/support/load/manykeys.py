@@ -14,7 +14,7 @@ from twistedkv.pb import rpc_pb2 as pb
 
 VALUE_BYTES = 256
 PUTS_PER_TXN = 100
-_IN_FLIGHT = 16  # transactions on the one connection
+_IN_FLIGHT = 16  # The number of concurrent transactions on the single connection.
 _SAMPLES = 1000
 _TIMEOUT_S = 60.0
 _TXN = "/etcdserverpb.KV/Txn"

@@ -15,7 +15,7 @@ from twistedkv.pb.kv_pb2 import KeyValue
 Changes = Mapping[bytes, bytes | None]
 """What one revision did: the new value of each key it touched; ``None`` deletes."""
 
-_HASHED_FIRST = b"key"  # the name of etcd's bucket
+_HASHED_FIRST = b"key"  # The name of etcd's bucket.
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from tests.support.servers.processes import ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 
-_SILENCE_S = 1.0  # of a watch, after which another member is asked
+_SILENCE_S = 1.0  # After a watch has been silent this long, another member is asked.
 _ALL = {"key": b"\x00", "range_end": b"\x00"}
 
 

@@ -21,12 +21,12 @@ from tests.support.load.crash import Auditor, Dice, Violation, write
 from tests.support.servers.processes import HANG_S, ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 
-ATTEMPT_TIMEOUT_S = 1.5  # less than a member waits itself: another one may answer sooner
-_PAUSE_S = 0.05  # after a failure
+ATTEMPT_TIMEOUT_S = 1.5  # This is shorter than a member's own timeout, because another member may answer sooner.
+_PAUSE_S = 0.05  # The pause after a failure.
 _JOIN_TIMEOUT_S = HANG_S
 _KEEPALIVE_INTERVAL_S = 0.5
 
-CANCELLED = 1  # by ourselves
+CANCELLED = 1  # The status code of a call that we have cancelled.
 _UNKNOWN, _DEADLINE_EXCEEDED, _UNAVAILABLE = 2, 4, 14
 # A member that has just lost its leader, or much to do; which text comes with UNKNOWN depends on the moment. The last
 # two are grpcio's own for a connection that broke.

@@ -13,8 +13,8 @@ from tests.support.servers.processes import ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
-ATTEMPT_TIMEOUT_S = 3.0  # less than a server waits: another member may answer sooner
-_FAILED_MEMBER = (  # codes of calls that a member may end while it stops or loses its leader
+ATTEMPT_TIMEOUT_S = 3.0  # This is shorter than a server's own timeout, because another member may answer sooner.
+_FAILED_MEMBER = (  # The codes with which a member may end calls while it stops or loses its leader.
     grpc.StatusCode.CANCELLED.value[0],
     grpc.StatusCode.UNKNOWN.value[0],
     grpc.StatusCode.DEADLINE_EXCEEDED.value[0],

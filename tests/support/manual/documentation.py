@@ -37,7 +37,7 @@ _BLOCK: Final = re.compile(
     r"^```(?P<language>\w*)\n(?P<fenced>.*?)^```$|(?<=\n\n)(?P<indented>(?: {4}[^\n]*\n|\n(?= {4}))+)",
     re.DOTALL | re.MULTILINE,
 )
-_PROMPTED: Final = re.compile(r"^\$ ((?:.*\\\n)*.*\n)", re.MULTILINE)  # a backslash continues a command
+_PROMPTED: Final = re.compile(r"^\$ ((?:.*\\\n)*.*\n)", re.MULTILINE)  # A backslash continues a command.
 _EXCLUDED: Final = re.compile(r"<!-- not run: (.+?) -->\s*\Z", re.DOTALL)
 _FILE_NAME: Final = re.compile(r"\bas\s+`([\w.-]+)`")
 _OTHER_MEMBER: Final = re.compile(r"`(name=\w+ address=[\d.]+)`")
@@ -46,7 +46,8 @@ _COMMAND: Final = re.compile(r"(\S*/)?(tkv|twistedkv\w*|twistd|pip|make) ")
 _SERVES: Final = re.compile(
     r"ready to serve client requests|ready to receive web requests|serving (DNS|HTTP) on|^(Press )?Ctrl-C", re.MULTILINE
 )
-_CHECKOUT: Final = ("Makefile", "constraints", "contrib", "docs", "examples", "pyproject.toml", "tap")  # for commands
+# The parts of the checkout that the manual's commands use.
+_CHECKOUT: Final = ("Makefile", "constraints", "contrib", "docs", "examples", "pyproject.toml", "tap")
 _STATE: Final = ".exported"
 
 

@@ -26,9 +26,10 @@ from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, ServerProcess, free_ports
 from twistedkv.client.discovery.outages import GRACE_S
 
-_AIM_S: Final = 2.0  # for an instance to be gone, in addition to the intervals
-_PROMETHEUS_S: Final = 11.0  # its refresh_interval, and two queues that it empties every five seconds
-_RESTART_ROUNDS: Final = 5  # a round in which the machine has paused is repeated
+_AIM_S: Final = 2.0  # The time within which an instance must be gone, in addition to the intervals.
+# This covers Prometheus's refresh_interval, and two queues that it empties every five seconds.
+_PROMETHEUS_S: Final = 11.0
+_RESTART_ROUNDS: Final = 5  # A round in which the machine has paused is repeated.
 _PORTS: Final = (8080, 8081, 8082, 8083, 8084, 8085, 8500, 8600)
 PAGE: Final = (ROOT / "docs" / "services.md").read_text()
 

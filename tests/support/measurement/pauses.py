@@ -7,7 +7,7 @@ import time
 from typing import Final, Self
 
 _TICK_S: Final = 0.05
-_MIN_PAUSE_S: Final = 0.25  # a shorter delay is the usual wait for a core
+_MIN_PAUSE_S: Final = 0.25  # A shorter delay is the usual wait for a core.
 
 
 class Pauses:

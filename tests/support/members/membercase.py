@@ -24,7 +24,7 @@ from twistedkv.server.member import Member
 from twistedkv.state.cluster.members import MemberInfo
 
 ME = 7
-START_S = 1000.0  # the time at which a PlayedCase starts its member
+START_S = 1000.0  # The time at which a PlayedCase starts its member.
 
 _RESPONSES = {
     MessageType.APPEND: MessageType.APPEND_RESPONSE,

@@ -46,7 +46,7 @@ from twistedkv.state.cluster.certificates import CertificateRegistry
 from twistedkv.state.cluster.members import MemberInfo
 
 BEGIN = datetime(2030, 1, 1, tzinfo=UTC)
-NEW_URL = "https://192.0.2.9:2380"  # of an invited member
+NEW_URL = "https://192.0.2.9:2380"  # The peer URL of an invited member.
 
 
 def own_options(directory: Path, host: str) -> dict[str, str]:

@@ -44,8 +44,8 @@ from twistedkv.state.cluster.members import MemberInfo
 from twistedkv.state.v2.requests import is_v2_entry
 
 ME = 0xA
-PART_BYTES = 1_000  # of a range that is streamed
-QUICK = 4  # bcrypt's minimum cost
+PART_BYTES = 1_000  # The size of each part of a streamed range.
+QUICK = 4  # This is bcrypt's minimum cost.
 
 
 def methods_for_keys(member: Member) -> list[ServerMethod]:

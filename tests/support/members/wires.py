@@ -25,8 +25,8 @@ from twistedkv.server.member import Member
 from twistedkv.server.persistence import writebehind
 from twistedkv.state.cluster.members import MemberInfo
 
-DELAY_S = 0.001  # one way
-MAX_STEPS = 200_000  # limit for one run, which might not end otherwise
+DELAY_S = 0.001  # The delay of a message in one direction.
+MAX_STEPS = 200_000  # The limit for one run, which might not end otherwise.
 
 
 class Wires:

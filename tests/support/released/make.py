@@ -26,7 +26,7 @@ from tests.support.servers.postgresql import Server, connect
 from tests.support.servers.processes import ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 
-_YEARS_S = 9_000_000_000  # the longest that a lease can have
+_YEARS_S = 9_000_000_000  # The longest TTL that a lease can have.
 
 
 class CheckedClient(GrpcioClient):

@@ -17,8 +17,8 @@ from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.kv_pb2 import KeyValue
 
 _LEASES = (1, 2)
-_REQUESTS = 30  # of a user in each case
-_WATCHES = 4  # before them
+_REQUESTS = 30  # The number of requests that a user sends in each case.
+_WATCHES = 4  # The number of watches that the user opens before those requests.
 
 
 class Requests(OperationSource):

@@ -37,7 +37,7 @@ EXTRAS: Final = (
     f"--set-file=monitoring.alerts={ROOT / 'contrib' / 'alerts.yml'}",
 )
 SHAPES: Final = ((), ("--set=members=5",), (PAIR,), (CERT_MANAGER, *EXTRAS), (PAIR, CERT_MANAGER, *EXTRAS))
-SERVICE: Final = "127.0.1.9"  # stands for the clients' Service; pod N has 127.0.1.N+1
+SERVICE: Final = "127.0.1.9"  # This address stands for the clients' Service. Pod N has 127.0.1.N+1.
 _VERSION: Final = "4.2.0"
 _INSTALLED: Final = cached(f"helm-{_VERSION}")
 

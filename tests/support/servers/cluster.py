@@ -23,9 +23,9 @@ from twistedkv.pb.rpc_pb2 import AuthenticateRequest, HashKVRequest, StatusReque
 Make = Callable[..., ServerProcess]
 CTL_TIMEOUT_S = HANG_S
 PATIENCE_S = HANG_S
-STEADY_LEADER = ("--election-timeout", "10000")  # options with which a pause of the machine causes no election
+STEADY_LEADER = ("--election-timeout", "10000")  # With these options, a pause of the machine causes no election.
 _CALL_TIMEOUT_S = 30.0
-_PAUSES_S = (0.05, 0.5)  # between two questions, at first and in the end
+_PAUSES_S = (0.05, 0.5)  # The first and the longest pause between two queries.
 
 
 class ClusterOfProcesses:

@@ -20,9 +20,9 @@ from tests.support.servers.processes import ServerProcess, TwistedkvProcess, fre
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 
-PASSWORD: Final = "secret"  # of all users
+PASSWORD: Final = "secret"  # All users have this password.
 CHEAP_PASSWORDS: Final = "--bcrypt-cost=4"
-_MARK: Final = "mark of the test: "  # begins the name of a user who does not exist
+_MARK: Final = "mark of the test: "  # The prefix for the name of a user who does not exist.
 
 
 def start_console(home: Path, server: ServerProcess | None, *options: str) -> tuple[Running, str]:

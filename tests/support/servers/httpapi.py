@@ -15,8 +15,9 @@ from twistedkv.pb import rpc_pb2 as pb
 T = TypeVar("T")
 
 CREATE_ONLY: Final = ("-H", "If-None-Match: *")
-ABSENT: Final = '"0"'  # the entity tag of a key that does not exist
-PATIENT: Final = ("--election-timeout", "50000")  # a member with this keeps its leader on a machine that pauses
+ABSENT: Final = '"0"'  # The entity tag of a key that does not exist.
+# A member with these options keeps its leader on a machine that pauses.
+PATIENT: Final = ("--election-timeout", "50000")
 
 _FINISHED_READS: Final = re.compile(r'^grpc_server_handled_total\{(?=.*"OK")(?=.*"Range").*\} (\S+)$', re.MULTILINE)
 

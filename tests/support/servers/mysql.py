@@ -30,7 +30,7 @@ from twistedkv.storage.sql.backend import SQLBackend
 
 WAIT_S = 120
 MYSQLD = os.environ.get("TWISTEDKV_MYSQLD")
-UNSAFE = ("--innodb-flush-log-at-trx-commit=2", "--skip-log-bin")  # most tests do not need durability
+UNSAFE = ("--innodb-flush-log-at-trx-commit=2", "--skip-log-bin")  # Most tests do not need durability.
 _SMALL = (
     *("--no-defaults", "--innodb-buffer-pool-size=64M", "--performance-schema=OFF", "--innodb-use-native-aio=OFF"),
     *(("--user=root",) if os.geteuid() == 0 else ()),

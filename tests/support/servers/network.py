@@ -22,7 +22,7 @@ from tests.support.programs import require
 P = ParamSpec("P")
 T = TypeVar("T")
 
-NETWORKS: Final = "10.98.0.0/16"  # all addresses of machines
+NETWORKS: Final = "10.98.0.0/16"  # This range has the addresses of all machines.
 _CLONE_NEWNET: Final = 0x40000000  # linux/sched.h
 
 

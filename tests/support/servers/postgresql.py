@@ -29,7 +29,7 @@ from tests.support.programs import require
 from tests.support.servers.cluster import until
 
 WAIT_S = 60
-UNSAFE = "-c fsync=off -c full_page_writes=off -c shared_buffers=16MB"  # most tests do not need durability
+UNSAFE = "-c fsync=off -c full_page_writes=off -c shared_buffers=16MB"  # Most tests do not need durability.
 
 
 class Server:

@@ -32,15 +32,16 @@ from tests.support.security.pki import ensure_certificates
 from tests.support.servers import production
 from tests.support.servers.warm import WarmProcess
 
-HANG_S = 120.0  # only what hangs takes longer, however busy the machine is
+HANG_S = 120.0  # Only something that hangs takes longer than this, however busy the machine is.
 START_TIMEOUT_S = STOP_TIMEOUT_S = HANG_S
 _LOG_TAIL_BYTES = 6000
-_READY_PAUSES_S = (0.02, 0.1)  # between two health checks, at first and in the end; each costs a TLS handshake
+# The first and the longest pause between two health checks. Each check costs a TLS handshake.
+_READY_PAUSES_S = (0.02, 0.1)
 _CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 _SERVER_PORTS = range(10_120, 32_000)  # Chromium refuses 10080, and Linux gives clients those from 32768 on
-_PORTS_AT_ONCE = 40  # reserved by one process
-_TAKING_PORTS = Lock()  # tests make servers on several threads
+_PORTS_AT_ONCE = 40  # Each process reserves this many ports at a time.
+_TAKING_PORTS = Lock()  # Tests create servers on several threads.
 
 
 class ServerFailed(Exception):

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from tests.support.servers.processes import HANG_S, ServerProcess
 
-_BUFFER_BYTES = 256 * 1024  # between two members, each way; who sends more has to wait
+_BUFFER_BYTES = 256 * 1024  # The buffer between two members, in each direction. A member that sends more has to wait.
 _COMMAND_TIMEOUT_S = HANG_S
 _RESET = struct.pack("ii", 1, 0)  # SO_LINGER by which close() sends a RST
 
@@ -28,8 +28,8 @@ _RESET = struct.pack("ii", 1, 0)  # SO_LINGER by which close() sends a RST
 class Fate(Enum):
     """What happens to connections."""
 
-    CUT = "cut"  # they end, and new ones are reset
-    SILENT = "silent"  # they stay, new ones are accepted, and nothing gets through until they are healed
+    CUT = "cut"  # The connections end, and new ones are reset.
+    SILENT = "silent"  # The connections stay and new ones are accepted, but nothing gets through until the fault ends.
 
 
 class Network:

@@ -17,12 +17,12 @@ from twistedkv.storage.backend import Bucket, main_of
 from twistedkv.storage.contract import EVERYTHING
 from twistedkv.storage.mvcc.loading import load
 
-_COLUMNS = {  # id, name and the values, as kine creates them
+_COLUMNS = {  # The types of the columns for the id, the name and the values, as kine creates them.
     "sqlite": ("INTEGER", "INTEGER", "BLOB"),  # the name has had this type in most releases
     "postgresql": ("BIGINT", 'text COLLATE "C"', "bytea"),
     "mysql": ("BIGINT UNSIGNED", "VARCHAR(630) CHARACTER SET ascii", "MEDIUMBLOB"),
 }
-_TABLE = (  # id, name, created, deleted, create_revision, prev_revision, lease, value
+_TABLE = (  # The columns are id, name, created, deleted, create_revision, prev_revision, lease and value.
     (1, "compact_rev_key", 1, 0, 0, 8, 0, b""),
     (2, "/bootstrap/a1", 1, 0, 0, 0, 0, b"\0\xff"),
     (6, "/old", 0, 0, 3, 5, 0, b"compacted"),
@@ -36,7 +36,7 @@ _TABLE = (  # id, name, created, deleted, create_revision, prev_revision, lease,
     (16, "12", 1, 0, 0, 0, 0, b"number"),
     (17, "gap-17", 0, 1, 0, 0, 0, None),
 )
-_IMPORTED = [  # revision, key, create_revision, version, lease, value, tombstone
+_IMPORTED = [  # The columns are revision, key, create_revision, version, lease, value and tombstone.
     (2, b"/bootstrap/a1", 2, 1, 0, b"\0\xff", False),
     (6, b"/old", 3, 2, 0, b"compacted", False),
     (9, b"/old", 3, 3, 0, b"updated", False),

@@ -28,12 +28,13 @@ schema.MIGRATIONS[schema.VERSION] = die
 open_backend(sys.argv[1]).open()
 """
 
-WITHOUT_FIELDS = [  # turns the tables of records into those of versions 1 to 4, once the views are gone
+# These statements turn the tables of records into those of versions 1 to 4, once the views are gone.
+WITHOUT_FIELDS = [
     f"ALTER TABLE bucket_{bucket.value} DROP COLUMN {name}"
     for bucket, fields in FIELDS.items()
     for name in fields.types
 ]
-NARROW_INDEX = [  # turns key_revisions into the table of versions 1 to 3
+NARROW_INDEX = [  # These statements turn key_revisions into the table of versions 1 to 3.
     f"ALTER TABLE key_revisions DROP COLUMN {name}" for name in ("create_revision", "version", "lease", "value_bytes")
 ]
 ROWS = [put(1, b"a"), put(2, b"b", b"", lease=-7), put(3, b"c"), tombstone(4, b"c"), put(5, b"a", b"12", version=2)]

@@ -32,7 +32,7 @@ ROWS = [
     put(9, b"/config/theme", b"blue", version=3),
     put(10, b"/config/photo", bytes(1000)),
 ]
-EARLIER_S = 10_000  # the revisions up to 7 are older than an hour
+EARLIER_S = 10_000  # The revisions up to 7 are older than an hour.
 
 
 class PageCases(WithBackend):

@@ -20,7 +20,7 @@ from hypothesis import HealthCheck, Phase
 from tests.support.examples import examples
 
 YEAR_2000_NS = 946_684_800 * 10**9
-MODEL_SETTINGS = examples(  # for comparisons with the model by random requests
+MODEL_SETTINGS = examples(  # The settings for comparisons with the model by random requests.
     int(os.environ.get("TWISTEDKV_V2_EXAMPLES", "12")),
     stateful_step_count=20,
     suppress_health_check=list(HealthCheck),

@@ -17,7 +17,7 @@ from twistedkv.pb.auth_pb2 import Permission
 
 VERSIONS: Final = ("--http1.1", "--http2")
 LIMIT_BYTES: Final = 200_000
-OVERHEAD_BYTES: Final = 100  # more than a short key and the head of a log entry need
+OVERHEAD_BYTES: Final = 100  # This is more than a short key and the header of a log entry need.
 
 
 class CurlCase(ConsoleCase, HTTPCase):

@@ -23,7 +23,7 @@ _ENVIRONMENT = {
 # This also lengthens the shortest TTL and the time limit of requests, so that a pause of the machine causes no 503.
 _PATIENT = ("--election-timeout", "50000")
 _SCALE = int(os.environ.get("TWISTEDKV_SCALE", "1"))
-_EXAMPLES = 10 * _SCALE  # for each operation
+_EXAMPLES = 10 * _SCALE  # The number of examples for each operation.
 _TOOL_TIMEOUT_S = 900 * _SCALE
 
 

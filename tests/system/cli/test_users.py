@@ -10,7 +10,7 @@ from tests.support.servers.processes import TwistedkvProcess
 from twistedkv import testing
 from twistedkv.cli.failures import ExitStatus
 
-ROOT = {"role": "root", "perm": []}  # it has all permissions
+ROOT = {"role": "root", "perm": []}  # The role root has all permissions without listing them.
 
 
 class UserTests(LoginScenarios, CommandCase):

@@ -10,7 +10,7 @@ from tests.support.servers.processes import TwistedkvProcess
 from tests.support.servers.production import AUTHENTICATION
 from twistedkv.pb import rpc_pb2 as pb
 
-_USERS = ("root", "ann", "bob")  # each calls another member
+_USERS = ("root", "ann", "bob")  # Each user calls a different member.
 
 
 class AuthorTests(CommandCase):

@@ -17,7 +17,8 @@ from tests.support.servers.clustercase import SHORT_LOG, ClusterCase
 from tests.support.servers.processes import ServerFailed, ServerProcess, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
-NOT_STRICT = "--strict-reconfig-check=false"  # else each change waits until all have been connected for five seconds
+# Without this option, each membership change waits until all members have been connected for five seconds.
+NOT_STRICT = "--strict-reconfig-check=false"
 UNAVAILABLE, FAILED_PRECONDITION = 14, 9
 REMOVED = "the member has been permanently removed from the cluster; to add it again, remove its data directory first"
 

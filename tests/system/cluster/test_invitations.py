@@ -44,7 +44,7 @@ from twistedkv.config.invitations import InvitationToken
 from twistedkv.protocols.tls.issued import DER, PEM
 
 READY = "ready to serve client requests"
-REVOKED_S = 5.0  # what the manual promises
+REVOKED_S = 5.0  # The manual promises that a revocation takes effect within this time.
 URLS = ("--listen-client-urls=https://127.0.0.1:@C", "--listen-peer-urls=https://127.0.0.1:@P")
 
 

@@ -29,7 +29,7 @@ from twistedkv.protocols.peer.msgappv2 import StreamKind
 from twistedkv.raft.messages import ConfState, Message, MessageType, Snapshot, SnapshotMeta
 from twistedkv.raft.wire import encode_message
 
-MAX_GROWTH_BYTES = 160 << 20  # of a member's memory; one request may have 64 MiB (etcd has no bound)
+MAX_GROWTH_BYTES = 160 << 20  # How much a member's memory may grow. One request may have 64 MiB (etcd has no bound).
 _TIMEOUT_S = HANG_S
 _VERSION = b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n"
 _HUGE = struct.pack(">Q", 1 << 62)

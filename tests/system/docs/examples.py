@@ -14,7 +14,8 @@ from tests import ROOT
 from tests.support.manual.documentation import blocks
 from twistedkv import testing
 
-PROGRAM = re.compile(r"^(asyncio\.run|react|with BlockingClient)\(", re.MULTILINE)  # an example that is complete
+# This matches an example that is a complete program.
+PROGRAM = re.compile(r"^(asyncio\.run|react|with BlockingClient)\(", re.MULTILINE)
 
 
 def python_examples(name: str) -> list[str]:

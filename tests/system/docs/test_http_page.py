@@ -34,10 +34,10 @@ _SCRIPTS: Final = (
     example("http/visits.mjs"),
     example("http/visits.py"),
 )
-_OTHER_CA: Final = "REQUESTS_CA_BUNDLE=/dev/null"  # must not override the CA that a program specifies
+_OTHER_CA: Final = "REQUESTS_CA_BUNDLE=/dev/null"  # This variable must not override the CA that a program specifies.
 _LOCK: Final = "locks/job"
 _LOCK_TIMES: Final = "ttl=30 interval=5 timeout=5"
-_PATIENT_TIMES: Final = "ttl=3600 interval=1 timeout=600"  # so that no lock expires on a busy machine
+_PATIENT_TIMES: Final = "ttl=3600 interval=1 timeout=600"  # With these times, no lock expires on a busy machine.
 
 # Takes the place of tkv. It notes each request, and can lose the response to the next one.
 _TKV: Final = """#!/bin/bash

@@ -12,7 +12,8 @@ from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, free_ports
 
 _COMMAND = re.compile(r"^\$ (.*\n)((?:(?!\$ ).*\n)*)", re.MULTILINE)
-_LOOKS = ("curl", "dig", "tkv doctor", "tkv service list")  # a reader gives them time by reading
+# These commands need time to show the expected result. A reader gives them that time by reading.
+_LOOKS = ("curl", "dig", "tkv doctor", "tkv service list")
 
 
 def _pattern(shown: str) -> str:

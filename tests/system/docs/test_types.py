@@ -85,7 +85,7 @@ def use_blocking(kv: BlockingClient, minute: timedelta) -> None:
         stack.enter_context(kv.catalog("a")).when_changed("a", minute)
 """
 
-_EXCERPTS: Final = "recipes.md"  # this page shows parts of the files in examples
+_EXCERPTS: Final = "recipes.md"  # This page shows parts of the files in examples.
 
 
 def _client_page(examples: list[str]) -> list[str]:

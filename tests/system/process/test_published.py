@@ -24,7 +24,8 @@ _PEERS_TLS = (
 _CLIENT_URLS = "--listen-client-urls=https://127.0.0.1:@C --advertise-client-urls=https://127.0.0.1:@C"
 _PEER_URLS = "--listen-peer-urls=https://127.0.0.1:@P --initial-advertise-peer-urls=https://127.0.0.1:@P"
 _SECURE = f"--data-dir=@D {_CLIENTS_TLS} {_PEERS_TLS} {_CLIENT_URLS} {_PEER_URLS}"
-_PEERS_ELSEWHERE = "TWISTEDKV_LISTEN_PEER_URLS=https://127.0.0.1:@P"  # where only the default port differs
+# This variable is added to setups in which only the default peer port has to be changed.
+_PEERS_ELSEWHERE = "TWISTEDKV_LISTEN_PEER_URLS=https://127.0.0.1:@P"
 
 _INSECURELY = "serving {} traffic insecurely; this is strongly discouraged! Anyone on the network can read and change"
 _ANYONE = "anyone who can reach http://0.0.0.0:"

@@ -11,7 +11,7 @@ from tests.support.servers.cluster import until
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess
 
 URLS = b'{"peerURLs":["http://127.0.0.1:%d"]}'
-OPTIONS = ("--strict-reconfig-check=false",)  # so that members need not have been connected for five seconds
+OPTIONS = ("--strict-reconfig-check=false",)  # With this option, members need not have been connected for five seconds.
 
 
 def change(server: ServerProcess, request: V2Request) -> V2Response:

@@ -13,7 +13,7 @@ from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import ClusterOfProcesses, until
 from tests.support.servers.processes import HANG_S, ServerProcess, TwistedkvProcess
 
-LATEST_S = 1.0  # after the due time
+LATEST_S = 1.0  # A key expires at most this long after its due time.
 PATIENCE_S = HANG_S
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 

@@ -38,7 +38,8 @@ PURE = (
     "protocols.http2 protocols.grpc"
 )
 _IMPURE = {"twisted", "sqlalchemy", "ssl", "OpenSSL", "os", "time", "socket", "threading", "random"}
-_WITH_PROCESSES = ("servers", "clients", "etcd", "comparison", "load", "released")  # in tests/support
+# The packages in tests/support that use processes.
+_WITH_PROCESSES = ("servers", "clients", "etcd", "comparison", "load", "released")
 _IMPORT = re.compile(r"^ *((?:from [\w.]+ )?import (?:\([^)]*\)|[\w.,* ]+(?= *(?:#|$))))", re.MULTILINE)
 
 

@@ -13,7 +13,7 @@ from tests import ROOT
 from twistedkv.cli.main import main
 from twistedkv.cli.options import GLOBAL_OPTIONS
 
-VALUE = "VALUE"  # stands for the fields of an f-string
+VALUE = "VALUE"  # This word stands for the fields of an f-string.
 
 
 def texts() -> Iterator[str]:

@@ -25,7 +25,8 @@ from twistedkv.config.urls import InitialCluster, MemberURL, parse_url
 from twistedkv.config.usage import MemberOptions
 from twistedkv.server.bootstrap.plan import new_cluster
 
-_URLS = ((MemberURL("https", "127.0.0.1", 2379),), (MemberURL("https", "127.0.0.1", 2380),))  # to listen on by default
+# The default URLs to listen on, for clients and for peers.
+_URLS = ((MemberURL("https", "127.0.0.1", 2379),), (MemberURL("https", "127.0.0.1", 2380),))
 
 
 class _Case(SynchronousTestCase):

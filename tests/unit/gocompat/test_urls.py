@@ -11,7 +11,7 @@ from twistedkv.gocompat.urls import URLsError, check_urls
 _SCHEME = "URL scheme must be http, https, unix, or unixs: "
 _PORT = 'URL address does not have the form "host:port": '
 _PATH = "URL must not contain a path: "
-REFUSED = {  # responses of etcd 3.5.1 to POST /v2/members
+REFUSED = {  # The responses of etcd 3.5.1 to POST /v2/members.
     "": _SCHEME,
     "x": f"{_SCHEME}x",
     "ftp://a:1": f"{_SCHEME}ftp://a:1",

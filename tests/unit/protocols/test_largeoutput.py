@@ -33,7 +33,7 @@ from twistedkv.scheduling.turns import Slicer
 TURN_S = 0.001
 PARTS = [bytes([number]) * size for number, size in enumerate((300_000, 0, 1, 16_384, 250_000, 7, 0))]
 WHOLE = b"".join(PARTS)
-HEADS_BYTES = 1000  # of frames and responses in one write, at most
+HEADS_BYTES = 1000  # The maximum size of the headers of frames and responses in one write.
 
 
 class KeepingSite:

@@ -30,7 +30,7 @@ from twistedkv.raft.messages import (
 )
 from twistedkv.raft.node import RaftNode
 
-STEPS = 12_000  # one in ten is a tick
+STEPS = 12_000  # One step in ten is a tick.
 
 
 class Server:

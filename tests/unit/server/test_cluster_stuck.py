@@ -25,7 +25,7 @@ from twistedkv.server.persistence import database, walcompaction, walwriter, wri
 from twistedkv.storage.backend import DatabaseUnavailableError
 from twistedkv.storage.mvcc.fetching import StorageQuery
 
-HANDOVER_S = 4.0  # four election timeouts
+HANDOVER_S = 4.0  # A handover may take four election timeouts.
 VALUE = bytes(2000)
 BACKLOG_BYTES = 20_000
 

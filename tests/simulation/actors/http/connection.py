@@ -20,9 +20,10 @@ from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.protocols.http1.bodies import ChunkedBody
 from twistedkv.protocols.tls.refusals import HTTP1_REFUSAL
 
-_TROUBLES = (429, 500, 503, 507)  # any request may get these; the world checks that a 500 has a simulated cause
+# Any request may get these statuses. The world checks that a 500 has a simulated cause.
+_TROUBLES = (429, 500, 503, 507)
 _LIMITS = ("quota-exceeded", "rate-limited")
-_REFUSALS = ("unavailable", "too-many-requests", "no-space", *_LIMITS)  # after these, nothing was changed
+_REFUSALS = ("unavailable", "too-many-requests", "no-space", *_LIMITS)  # After these errors, nothing was changed.
 
 
 class RefusedError(RPCError):

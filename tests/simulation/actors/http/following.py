@@ -23,9 +23,9 @@ from tests.simulation.machines.machine import Machine
 from tests.support.members.rest import Event
 from twistedkv.errors import KVError
 
-ENDLESS_S = 3600  # only a change ends such a poll
-SILENCE_S = 5.0  # after which a client gives up its stream
-LOOK_S = 0.25  # between two looks at whether the stream has ended
+ENDLESS_S = 3600  # Only a change ends a poll that waits this long.
+SILENCE_S = 5.0  # A client gives up its stream after this much silence.
+LOOK_S = 0.25  # The interval between two checks of whether the stream has ended.
 
 
 class _State(NamedTuple):

@@ -11,7 +11,7 @@ from tests.support.members.rest import Event, Response, basic
 from twistedkv.errors import Code, RPCError
 from twistedkv.protocols.tls.contexts import TLSConfig
 
-_DIRECTORY = "/kv/?prefix=k"  # a guest has no permission for the top directory
+_DIRECTORY = "/kv/?prefix=k"  # A guest has no permission for the top directory.
 _GET = json.dumps({"then": [{"op": "get", "key": "k0"}]}).encode()
 
 

@@ -10,7 +10,7 @@ from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.server.auth.tokens import DEFAULT_TTL_S
 
 ANN = basic("ann")
-REQUESTS = (  # one of each kind, for a prefix
+REQUESTS = (  # One request of each kind, for a prefix.
     ("GET", "/kv/{}/a", (), ""),
     ("GET", "/kv/{}/a?at=now", (), ""),
     ("GET", "/kv/{}/", (), ""),

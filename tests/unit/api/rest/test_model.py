@@ -46,9 +46,9 @@ KEYS = (
 PREFIXES = (b"", b"", b"a/", b"a/", b"a", b"a/b/", b"a/b", b"a//", b"/", b"../", b"%", b"\xc3", b"\xff", b"a/\xff")
 VALUES = (b"", b"1", b"2", b'"\\\n\ndata: x\r', "ü".encode(), b"\xff\0", b"v" * 300)
 
-MIN_TTL_S = 2  # with the default election timeout
+MIN_TTL_S = 2  # The minimum TTL with the default election timeout.
 MAX_REQUEST_BYTES = 20_000
-FRAGMENT_BYTES = 40  # the watch service divides larger responses, even within a revision
+FRAGMENT_BYTES = 40  # The watch service divides larger responses, even within a revision.
 SLICE_PAUSE_S = 1e-6
 # Time passes in rounds. Requests come just after a scan for expired leases, and polls end between two scans.
 REQUESTS_AT_S = 0.01

@@ -16,8 +16,8 @@ from twistedkv.app.data.directory import DataDirectory, DataDirectoryError, warn
 from twistedkv.server.etcdfiles.bbolt import BoltWriter
 from twistedkv.storage.wal.files import WAL
 
-DATABASE = BoltWriter(lambda page: None).finish()  # how a database of etcd begins
-LOG = bytes.fromhex("0400000000000084 0804100000000000") + bytes(48)  # how a log of etcd 3.5.1 begins
+DATABASE = BoltWriter(lambda page: None).finish()  # The beginning of a database of etcd.
+LOG = bytes.fromhex("0400000000000084 0804100000000000") + bytes(48)  # The beginning of a log of etcd 3.5.1.
 OTHERS = {
     "member/snap/db": ("an etcd member", DATABASE),
     "member/wal/0000000000000000-0000000000000000.wal": ("an etcd member", LOG),

@@ -13,7 +13,7 @@ from tests.support.logs import logged_warnings
 from twistedkv.app.process.busypoll import MAX_LIMIT_S, MAX_PAUSE_S, MAX_POINTS, MIN_POINTS, BusyPoller
 
 LIMIT_S = 0.00025
-POLL_S = 0.00001  # what a call of epoll takes
+POLL_S = 0.00001  # The duration of a call of epoll.
 EVENTS = [(7, 1)]
 
 

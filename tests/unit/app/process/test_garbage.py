@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.app.process import garbage
 from twistedkv.app.process.garbage import CHECK_INTERVAL_S, MAX_PAUSE_S, GarbagePolicy
 
-SCANNED = 2_000  # objects in MAX_PAUSE_S
+SCANNED = 2_000  # The number of objects that are scanned in MAX_PAUSE_S.
 
 
 class Row(NamedTuple):

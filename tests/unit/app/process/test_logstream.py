@@ -17,7 +17,7 @@ from twistedkv.app.process.logstream import LogStream
 from twistedkv.config.load import load_config
 
 HANG_S = 30
-LINES = [f"{number:0999}\n" for number in range(300)]  # more than a pipe takes
+LINES = [f"{number:0999}\n" for number in range(300)]  # These lines are more than a pipe can hold.
 
 
 class LogStreamTests(SynchronousTestCase):

@@ -28,7 +28,7 @@ from twistedkv.protocols.tls.layer import ServerContext
 
 reactor: Any = trial_reactor
 T = TypeVar("T")
-VALUE = bytes(range(256)) * 4096  # more than the flow control windows
+VALUE = bytes(range(256)) * 4096  # This value is larger than the flow control windows.
 
 
 class BlockingTests(TestCase):

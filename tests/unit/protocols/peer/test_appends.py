@@ -8,7 +8,7 @@ from tests.unit.protocols.peer.network import HEARTBEAT, NetworkCase, append
 from twistedkv.protocols.peer.msgappv2 import StreamKind
 from twistedkv.raft.messages import Message
 
-TICK_S = 0.25  # between two looks at the clock
+TICK_S = 0.25  # The clock advances this much each time it is read.
 
 
 class PeerAppendTests(NetworkCase):

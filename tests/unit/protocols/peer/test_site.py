@@ -19,7 +19,7 @@ from twistedkv.protocols.peer.peers import Peers
 
 reactor: Any = trial_reactor
 TIMEOUT_S = 20.0
-DATABASE = bytes(4 << 20)  # more than the sockets' buffers take
+DATABASE = bytes(4 << 20)  # This is more than the sockets' buffers can hold.
 
 
 class PeerSocketTests(TestCase):

@@ -23,8 +23,8 @@ from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.scheduling.fairness import ConnectionClient
 
 reactor: Any = trial_reactor
-MAX_TURNS = 600  # the first hundred at once, the others a millisecond apart
-BUFFER_BYTES = 1 << 17  # of the sockets, so that it does not depend on the system what they take
+MAX_TURNS = 600  # The first hundred turns run at once, and the others a millisecond apart.
+BUFFER_BYTES = 1 << 17  # The sockets' buffers have a fixed size, so that what they hold does not depend on the system.
 BIG = bytes(range(256)) * 8192  # 2 MiB: more than they take as long as nobody reads
 
 

@@ -19,7 +19,8 @@ from twistedkv.server.snapshot.load import open_etcd_file
 from twistedkv.server.tasks.clusterversion import propose_level
 
 EVERY_S = 60.0
-OPTIONS = {"backup_every": "1m", "heartbeat_interval": "1000", "election_timeout": "10000"}  # few steps of the clock
+# With these options, the clock needs few steps.
+OPTIONS = {"backup_every": "1m", "heartbeat_interval": "1000", "election_timeout": "10000"}
 
 
 class AutoBackupTests(WiredCase):

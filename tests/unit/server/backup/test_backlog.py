@@ -12,7 +12,7 @@ from twistedkv.server.backup import backlog
 from twistedkv.server.backup.backlog import BATCH_BYTES, ENTRY_BYTES, ShippingBacklog
 
 LIMIT_BYTES = 10_000
-DATA_BYTES = 1000 - BATCH_BYTES - ENTRY_BYTES  # so that a batch of one entry takes 1,000 bytes
+DATA_BYTES = 1000 - BATCH_BYTES - ENTRY_BYTES  # With this much data, a batch of one entry takes 1,000 bytes.
 
 
 class BacklogTests(SynchronousTestCase):

@@ -24,7 +24,7 @@ from twistedkv.storage.backend import MAX_MAIN, last_of
 from twistedkv.storage.memory import MemoryBackend
 
 SERIES = "f5b165224a58b791"
-VALUES = [b"exact", b"exact, later", b"before the crash", b"after the crash"]  # the revisions 3 to 6
+VALUES = [b"exact", b"exact, later", b"before the crash", b"after the crash"]  # The values at the revisions 3 to 6.
 BEGAN_MS = 1_699_999_200_000
 
 

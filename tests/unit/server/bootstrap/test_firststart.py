@@ -34,7 +34,7 @@ from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
 from twistedkv.storage.wal.files import WAL, DiskFullError, WALFailedError
 
-RUNNING = 0xCAFE  # the id of a cluster that runs
+RUNNING = 0xCAFE  # The ID of a running cluster.
 
 
 class Records:

@@ -37,7 +37,7 @@ ME, LEARNER, UNKNOWN = 1, 9, 77
 NEW_URL = "http://new:2380"
 
 Since = Mapping[int, float]
-NOBODY: Since = {}  # is connected
+NOBODY: Since = {}  # No member is connected.
 Refusal = type[KVError] | None
 
 

@@ -18,7 +18,7 @@ from twistedkv.storage.backend import BackendError, Batch, Bucket
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.memory import MemoryBackend
 
-ROUNDING_S = 1e-6  # a clock that is advanced in steps has rounding errors
+ROUNDING_S = 1e-6  # A clock that is advanced in steps has rounding errors.
 
 
 class RefusingBackend(MemoryBackend):

@@ -26,7 +26,7 @@ from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.wal.files import WAL
 
 THIRD = b"3" * 32
-OPTIONS = {"heartbeat_interval": "500", "election_timeout": "2500"}  # few steps of the clock
+OPTIONS = {"heartbeat_interval": "500", "election_timeout": "2500"}  # With these options, the clock needs few steps.
 VALUES = [MARKER + b"%d" % number for number in range(10)]
 
 

@@ -14,7 +14,7 @@ from twistedkv.server.tasks.background import BackgroundTasks
 from twistedkv.server.tasks.publish import NO_LEADER, RETRY_S
 from twistedkv.state.cluster.members import MemberInfo
 
-URLS = ("https://127.0.0.1:2379",)  # the default
+URLS = ("https://127.0.0.1:2379",)  # The default client URLs.
 
 
 def publish(station: Station) -> Deferred[None]:

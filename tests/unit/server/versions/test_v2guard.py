@@ -26,7 +26,7 @@ from twistedkv.state.v2.requests import encode_entry, is_v2_entry
 from twistedkv.storage.backend import Bucket
 
 NEW = 9
-NOW_S = 1_700_000_000  # keys that expired before 2000 are permanent
+NOW_S = 1_700_000_000  # Keys that expired before 2000 are permanent.
 KEY = Request(Method="PUT", Path=b"/1/k", Val=b"v")
 ATTRIBUTES = Request(Method="PUT", Path=b"/0/members/1/attributes", Val=b'{"name":"renamed"}')
 

@@ -43,7 +43,7 @@ from twistedkv.storage.mvcc.store import (
     Store,
 )
 
-BIG = b"v" * 200  # large enough to be evicted
+BIG = b"v" * 200  # This value is large enough to be evicted.
 
 
 def new_store(limit_bytes: int = 1 << 30) -> Store:

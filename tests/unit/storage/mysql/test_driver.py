@@ -16,7 +16,7 @@ from twistedkv.storage.mysql import driver, prepared
 from twistedkv.storage.mysql.driver import MySQLSession, OperationalError
 from twistedkv.storage.mysql.url import parse
 
-_CAPABILITIES = struct.pack("<HBHHB", 0x8209, 45, 2, 8, 21)  # plugins for the login, but no TLS
+_CAPABILITIES = struct.pack("<HBHHB", 0x8209, 45, 2, 8, 21)  # The server offers plugins for the login, but no TLS.
 _GREETING = b"\n8.4.0\0\1\0\0\0saltsalt\0" + _CAPABILITIES + bytes(10) + b"saltsaltsalt\0mysql_native_password\0"
 
 

@@ -14,7 +14,7 @@ from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.issued import new_key
 
 YEAR = 365
-LAST_DAYS = 3630  # of the first CA
+LAST_DAYS = 3630  # At this age, the first CA is in its last days.
 
 
 class WrongClockTests(ReconcilerCase):

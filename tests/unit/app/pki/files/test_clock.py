@@ -20,7 +20,8 @@ from twistedkv.app.pki.files.options import own_files
 from twistedkv.config.load import load_config
 
 YEAR = 365
-ERRORS = (-60 * YEAR, -12 * YEAR, -3 * YEAR, -100, -0.01, 0.01, 100, 300, 2 * YEAR, 8 * YEAR, 12 * YEAR)  # in days
+# The errors of the clock, in days.
+ERRORS = (-60 * YEAR, -12 * YEAR, -3 * YEAR, -100, -0.01, 0.01, 100, 300, 2 * YEAR, 8 * YEAR, 12 * YEAR)
 
 
 def on(day: float) -> datetime:
