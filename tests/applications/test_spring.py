@@ -148,5 +148,5 @@ class SpringTests(AgentCase):
         self.check_settings("4.3")
 
     def test_settings_in_release_5(self) -> None:
-        """With release 5, too, an application refreshes its settings only on a change, also after its agent is killed."""
+        """With release 5, too, an application refreshes its settings only on a change, and outlives its agent."""
         self.check_settings("5.1")
