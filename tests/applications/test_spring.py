@@ -139,7 +139,7 @@ class SpringTests(AgentCase):
         """Two applications find each other, outlive their agents, go into maintenance and deregister."""
         self.check_life("4.3")
 
-    def test_release_5(self) -> None:
+    def test_discovery_works_in_release_5(self) -> None:
         """With release 5, too, applications find each other, outlive their agents, enter maintenance and deregister."""
         self.check_life("5.1")
 
@@ -147,6 +147,6 @@ class SpringTests(AgentCase):
         """An application refreshes its settings only when they change, and also after its agent was killed."""
         self.check_settings("4.3")
 
-    def test_settings_in_release_5(self) -> None:
+    def test_settings_are_refreshed_in_release_5(self) -> None:
         """With release 5, too, an application refreshes its settings only on a change, and outlives its agent."""
         self.check_settings("5.1")

@@ -26,7 +26,7 @@ def files_of(wheel: str) -> set[str]:
 
 
 class ContentsTests(SynchronousTestCase):
-    def test_source_archive(self) -> None:
+    def test_source_archive_has_only_tracked_files(self) -> None:
         """The source archive has what git tracks, except the files for CI.
 
         So it has no keys, data or caches of the checkout.
@@ -35,13 +35,13 @@ class ContentsTests(SynchronousTestCase):
             files = {name.partition("/")[2] for name in archive.getnames()}
         self.assertEqual(files ^ tracked(":!.ci", ":!.github"), {"PKG-INFO"})
 
-    def test_plain_wheel(self) -> None:
+    def test_plain_wheel_has_tracked_files_and_manual(self) -> None:
         """The package in the plain wheel has the tracked files and the pages of the manual."""
         manual = {f"twistedkv/cli/manual/{page}" for page in tracked("docs", ":!docs/images")}
         package = {name for name in files_of(PLAIN_WHEEL) if name.startswith("twistedkv/")}
         self.assertEqual(package ^ (tracked("twistedkv") | manual), set())
 
-    def test_compiled_wheel(self) -> None:
+    def test_compiled_wheel_adds_only_libraries(self) -> None:
         """The compiled wheel has the files of the plain wheel, and shared libraries."""
         sources = {name for name in files_of(COMPILED_WHEEL) if not name.endswith(".so")}
         self.assertEqual(sources ^ files_of(PLAIN_WHEEL), set())

@@ -152,7 +152,7 @@ class DeclaredVersionsTests(InstallCase):
             self.pip("install", f"click=={click}")
             self.do_main_job()
 
-    def test_newest(self) -> None:
+    def test_works_with_the_newest_versions(self) -> None:
         """The package works with the newest version of each dependency on the newest Python."""
         found = interpreters() | self.newest_of_conda()
         for version in sorted(found, reverse=True):

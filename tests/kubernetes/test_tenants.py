@@ -94,7 +94,7 @@ class TenantsTests(ServerCase):
         self.assertIn("quota", str(error))
         self.assertIn("/full/", str(error))
 
-    def test_one_fills_its_quota(self) -> None:
+    def test_full_quota_affects_only_its_tenant(self) -> None:
         """The writes of a tenant whose quota is full are refused with the reason until the tenant deletes objects.
 
         The other tenant writes, watches and uses leases all the while, and there is no alarm.

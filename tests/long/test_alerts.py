@@ -76,7 +76,7 @@ class AlertCase(CommandCase):
 class AlertTests(AlertCase):
     """A cluster of twistedkv."""
 
-    def test_lost_members(self) -> None:
+    def test_lost_members_fire_alerts(self) -> None:
         """One lost member is reported as such, and two as the loss of the leader."""
         second, third = self.cluster.members[1:]
         third.kill9()

@@ -28,7 +28,7 @@ class ImportTests(MoveCase):
         cluster = self.cluster_of(EtcdProcess, EtcdProcess, EtcdProcess, options=("--snapshot-count=10", QUICK))
         self.check_import(cluster, REFERENCE)
 
-    def test_3_6(self) -> None:
+    def test_etcd_3_6_is_imported_at_the_first_start(self) -> None:
         """One member of etcd 3.6 is imported at the first start of its successor."""
         self.check_import(self.cluster_of(EtcdProcess, options=(QUICK,)), V3_6, at_start=True)
 

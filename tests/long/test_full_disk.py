@@ -46,7 +46,7 @@ class FullDiskTests(ServerCase):
         self.acknowledged: list[bytes] = []
         self.cluster.start()
 
-    def test_disk_of_a_member_is_full(self) -> None:
+    def test_cluster_survives_a_full_disk(self) -> None:
         """The cluster continues if the disk of a follower or of the leader is full.
 
         The leader transfers the leadership. No acknowledged write is lost.

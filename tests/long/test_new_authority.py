@@ -29,7 +29,7 @@ class NewAuthorityTests(ManagedCase):
         self.check_writes()
         self.ask(sleeper, "put", "key", "value")
 
-    def test_force(self) -> None:
+    def test_force_waits_for_no_member_or_client(self) -> None:
         """--force waits neither for a stopped member nor for an inactive client, which is then shut out.
 
         An active client keeps working.

@@ -19,7 +19,7 @@ class LongSequenceTests(SequenceCase):
         """All responses and events of long random sequences equal those of etcd 3.5."""
         self.compare(EtcdProcess, range(2, 2 + scaled(3)), steps=800)
 
-    def test_etcd_3_7(self) -> None:
+    def test_responses_equal_those_of_etcd_3_7(self) -> None:
         """All responses and events of long random sequences equal those of etcd 3.7."""
         self.compare(Etcd37Process, range(2, 2 + scaled(3)), steps=800)
 

@@ -163,13 +163,13 @@ class SabotageTests(SeedsCase):
         self.assert_quotas_notice("counts-of-snapshots", "a recount gives|a lease|the lease", users=True)
         self.assert_quotas_notice("quotas-of-snapshots", "the quotas|beyond a limit|there was room")
 
-    def test_quotas_that_are_exceeded(self) -> None:
+    def test_exceeded_quotas_are_detected(self) -> None:
         """A member that does not check writes, bursts of writes, or leases against the quotas is detected."""
         self.assert_quotas_notice("check-of-prefixes", "beyond a limit")
         self.assert_quotas_notice("room-for-writes-in-flight", "beyond a limit")
         self.assert_quotas_notice("check-of-leases", "beyond a limit", users=True)
 
-    def test_refusals_that_are_wrong(self) -> None:
+    def test_wrong_refusals_are_detected(self) -> None:
         """A member that refuses what fits, refuses root, or carries out what it has refused is detected."""
         self.assert_quotas_notice("room-of-replaced-keys", "there was room")
         self.assert_quotas_notice("exemption-of-root", "must get in", users=True)
@@ -208,7 +208,7 @@ class LackingSafeguardTests(SeedsCase):
         """The certificate of a deleted user gets the permissions of the next user with that name."""
         self.assert_noticed("revocation-of-deleted-users", "has lost its permission")
 
-    def test_revocation_of_open_connections(self) -> None:
+    def test_unchecked_open_connections_are_detected(self) -> None:
         """An open connection keeps its permissions unless each of its calls is checked against the revoked keys."""
         self.assert_noticed("revocation-of-open-connections", "has lost its permission")
 

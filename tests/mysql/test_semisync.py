@@ -196,7 +196,7 @@ class SemiSyncTests(SynchronousTestCase):
             self.append(index).result(WAIT_S)
         self.assertEqual(self.times_logged(f"{PREFIX}_wait_no_{REPLICA}"), 1)
 
-    def test_turned_off(self) -> None:
+    def test_turning_it_off_releases_a_waiting_write(self) -> None:
         """Turning semi-synchronous replication off releases a waiting write, and is logged."""
         self.wal.confirm_owner()
         appending = self.append(1)

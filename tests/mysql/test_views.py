@@ -81,7 +81,7 @@ class ViewTests(ViewCases, AsOwner, SynchronousTestCase):
         self.assertEqual(self.select("SELECT a FROM store"), [])
         self.assertEqual(self.select("SELECT name FROM view_queries WHERE name = 'store'"), [])
 
-    def test_placeholders_of_a_dump(self) -> None:
+    def test_placeholder_views_of_a_dump_are_replaced(self) -> None:
         """The placeholder views of a dump are replaced, with or without a record.
 
         Another program's view of constants is not replaced.

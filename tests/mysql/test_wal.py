@@ -36,7 +36,7 @@ class LocationTests(waltable.WALTableCase, OnServer):
         self.location.create(RecoveredLog(b"again"))
         self.assertEqual(self.open()[1].metadata, b"again")
 
-    def test_check_of_an_empty_table(self) -> None:
+    def test_empty_table_is_a_fault_only_after_use(self) -> None:
         """An empty log table is a fault if a member has used the table, but not after an interrupted creation."""
         with closing(SQLBackend(self.scratch.dialect())) as backend:
             backend.open()
@@ -54,7 +54,7 @@ class LocationTests(waltable.WALTableCase, OnServer):
         self.execute("ALTER TABLE raft_log ENGINE = MyISAM")
         self.assertIn("InnoDB", str(self.assertRaises(BackendError, self.open)))
 
-    def test_database_whose_name_differs_in_case(self) -> None:
+    def test_database_whose_name_differs_in_case_is_refused(self) -> None:
         """A database whose name differs from another one only in case is refused.
 
         It has the same locks, so a takeover could end the session of the other database's member.

@@ -19,7 +19,7 @@ class PairTests(ChartCase):
         self.secret("database", {"uri": url.encode()})
         return database
 
-    def test_rolling_update(self) -> None:
+    def test_pods_can_be_replaced_in_turn(self) -> None:
         """Both pods are ready while they reach the database, and each in turn can be replaced by an empty one."""
         database = self.new_database()
         pods = self.pods(PAIR)

@@ -70,7 +70,7 @@ class CopyTests(SynchronousTestCase):
         self.assertEqual([self.dump_authority(role) for role in ("backup", "bypass")], [1, 1])
         self.assertRaises(InsufficientPrivilege, self.dump_authority, "an%on")
 
-    def test_new_database(self) -> None:
+    def test_new_database_can_be_dumped_and_published(self) -> None:
         """The tables of a new database can be dumped and published."""
         directory = Path(self.mktemp())
         with shared_authority(PostgreSQLWithLog(self.server.url), directory, None, now=real_now()):
@@ -78,7 +78,7 @@ class CopyTests(SynchronousTestCase):
         self.check_authority()
         self.check_publication()
 
-    def test_released_database(self) -> None:
+    def test_released_database_is_repaired_when_opened(self) -> None:
         """An earlier release's database is repaired when it is opened, even if the member no longer uses the CA."""
         self.open().close()
         self.session.execute(f"{_OLD_IDENTITIES}; {_OLD_AUTHORITY}")

@@ -85,7 +85,7 @@ class Psycopg2Tests(SynchronousTestCase):
         rival.dialect.lock_wait_s = 0
         self.assertRaises(DatabaseInUseError, rival.open)
 
-    def test_server_refuses_connections(self) -> None:
+    def test_refused_connection_is_an_outage(self) -> None:
         """A refused connection is an outage, whichever class of error the driver raises.
 
         A rejected statement is not an outage.

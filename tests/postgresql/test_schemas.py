@@ -66,7 +66,7 @@ class SearchPathTests(SynchronousTestCase):
             self.assertNotIsInstance(error, DamagedError)  # which would be healed
             self.assertIn(f"schema {self.other.name}", str(error))
 
-    def test_member_in_a_later_schema(self) -> None:
+    def test_member_in_a_later_schema_is_not_taken_over(self) -> None:
         """A member in a later schema is neither taken over nor hidden by an empty one, also if the first is missing."""
         self.assert_refused(self.both())
         self.assert_refused(self.with_path("missing", self.other.name))

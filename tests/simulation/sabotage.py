@@ -170,8 +170,8 @@ def _enforce_until_a_browser(watch: RevocationWatch, rules: Any) -> Any:
         yield
 
 
-async def _believe_the_first_error(healer: DatabaseRepairer) -> None:
-    healer._last_result = IntegrityResult(IntegrityStatus.CORRUPT, error=DamagedError(healer.repair.reason))
+async def _believe_the_first_error(repairer: DatabaseRepairer) -> None:
+    repairer._last_result = IntegrityResult(IntegrityStatus.CORRUPT, error=DamagedError(repairer.repair.reason))
 
 
 async def _renew_unconfirmed(leases: KeyLeases, exchange: Any, key: bytes, lease_id: int, ttl_s: int) -> bool:

@@ -75,13 +75,13 @@ class LinearizabilityTests(SynchronousTestCase):
         """The value of a write without an answer does not reappear after it was replaced."""
         self.bad(put(1, inf, b"a"), get(2, 3, b"a"), put(4, 5, b"b"), get(6, 7, b"b"), get(8, 9, b"a"))
 
-    def test_a_swap_without_an_answer(self) -> None:
+    def test_a_swap_without_an_answer_needs_the_expected_value(self) -> None:
         """A swap without an answer can take effect only if the key has the expected value."""
         self.good(swap(1, inf, None, b"a", None), get(2, 3, b"a"))
         self.bad(put(1, 2, b"x"), swap(3, inf, None, b"a", None), get(4, 5, b"a"))
         self.good(put(1, 2, b"x"), swap(3, inf, None, b"a", None), delete(4, 5), get(6, 7, b"a"))
 
-    def test_a_swap_that_fails_without_saying_why(self) -> None:
+    def test_a_failed_swap_is_evidence_of_a_write(self) -> None:
         """A failed swap may be the only evidence of a write whose value was never read."""
         self.good(put(1, 2, b"a"), put(3, inf, b"b"), swap(4, 5, b"a", b"c", False))
         self.bad(put(1, 2, b"a"), swap(4, 5, b"a", b"c", False))

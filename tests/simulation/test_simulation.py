@@ -34,7 +34,7 @@ class SimulationTests(SeedsCase):
         expected = ("invite", "guest reads", "shut out", "restore", "audit", "write refused")
         self.assertEqual([what for what in expected if not happened[what]], [])
 
-    def test_http_api(self) -> None:
+    def test_guarantees_hold_for_the_http_api(self) -> None:
         """Over HTTP, locks hold, long polls and streams miss nothing, and guests are shut out like others."""
         mild = {"faults": ("isolate",), "fault_pause_s": 4.0, "quality": PERFECT, "ordeal": "", "reconfigures": False}
         busy = {"keys": 5, "clients": 4, "client_pause_s": 0.1}
@@ -55,7 +55,7 @@ class SimulationTests(SeedsCase):
         """The guarantees also hold for a single member, which commits without an answer from others until some join."""
         self.simulate(range(7, 10), size=1, quotas=False)
 
-    def test_replicas(self) -> None:
+    def test_guarantees_hold_with_replicas(self) -> None:
         """The guarantees also hold if clients use replicas."""
         worlds = self.simulate(range(10, 12), replicas=2, reconfigures=False, strict=False, quotas=False)
         names = [each.name for world in worlds for each in world.truth.membership.listed()]

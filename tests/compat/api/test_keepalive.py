@@ -68,7 +68,7 @@ class KeepaliveTests(ServerCase):
         self.addCleanup(client.close)
         return client
 
-    def test_too_many_pings(self) -> None:
+    def test_too_many_pings_close_the_connection(self) -> None:
         """Both servers respond to four quick pings, with a stream and without, and then close with too_many_pings."""
         for server in self.start(EtcdProcess, TwistedkvProcess, plaintext=True):
             for last_id in (0, 1):

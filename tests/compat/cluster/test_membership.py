@@ -263,11 +263,11 @@ class ClusterTests(MembershipCase):
         """Three members of twistedkv give etcd's responses."""
         self.walk_through(TwistedkvProcess, TwistedkvProcess, TwistedkvProcess)
 
-    def test_one_of_etcd(self) -> None:
+    def test_cluster_with_one_etcd_member_responds_like_etcd(self) -> None:
         """One member of etcd and two of twistedkv give etcd's responses."""
         self.walk_through(EtcdProcess, TwistedkvProcess, TwistedkvProcess)
 
-    def test_two_of_etcd(self) -> None:
+    def test_cluster_with_two_etcd_members_responds_like_etcd(self) -> None:
         """One member of twistedkv and two of etcd, one of them the learner, give etcd's responses."""
         self.walk_through(TwistedkvProcess, EtcdProcess, EtcdProcess)
 

@@ -51,7 +51,7 @@ class CertificateNamesTests(ServerCase):
         super().setUp()
         self.root = authority(self.directory / "root")
 
-    def test_clients(self) -> None:
+    def test_same_clients_are_accepted(self) -> None:
         """Both servers accept the same clients."""
         own = signed_pair(self.root, self.directory / "own", "a.example.com", "127.0.0.1", "localhost")
         inter = authority(self.directory / "inter", self.root)

@@ -157,7 +157,7 @@ class RefusalTests(ServerCase, TestCase):
         self.assertEqual((ours, theirs), ("OSError", "OSError"))
 
     @inlineCallbacks
-    def test_certificates_for_other_addresses(self) -> Any:
+    def test_certificates_for_other_addresses_are_refused(self) -> Any:
         """Both servers refuse a peer that connects from an address that is not in its certificate."""
 
         def is_heard(port: int, pair: KeyPairFiles) -> bool:

@@ -7,7 +7,7 @@ from tests.support.servers.replicas import ReplicaCase
 
 
 class ReplicaTests(ReplicaCase):
-    def test_replica_of_etcd(self) -> None:
+    def test_replica_of_etcd_serves_everything(self) -> None:
         """A replica of an etcd cluster serves all requests, and has the same data as etcd."""
         cluster = self.cluster_of(Etcd37Process, secure=False)
         cluster.start()

@@ -57,7 +57,7 @@ class ImportTests(MoveCase):
         with urlopen(request, context=server.tls.client_context()) as response:
             return json.load(response)["node"]
 
-    def test_the_newest_version(self) -> None:
+    def test_etcd_3_7_is_imported_at_the_first_start(self) -> None:
         """A member of etcd 3.7 is imported at the first start of its successor.
 
         The successor's data directory already has other files. The write-ahead log is where etcd keeps its own.

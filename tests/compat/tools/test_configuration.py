@@ -64,7 +64,7 @@ class EtcdWithFlags(EtcdProcess):
 
 
 class ConfigurationTests(ServerCase):
-    def test_one_file_for_both(self) -> None:
+    def test_both_servers_start_with_the_same_file(self) -> None:
         """Both servers start with the same file, serve a Unix socket, and have the same feature gates."""
         gates = []
         for server in self.start(Etcd, Ours, plaintext=True):
@@ -76,7 +76,7 @@ class ConfigurationTests(ServerCase):
         self.assertIn('etcd_server_feature_enabled{name="CompactHashCheck",stage="ALPHA"} 1', gates[0])
         self.assertEqual(*gates)
 
-    def test_refused_flags(self) -> None:
+    def test_same_flags_are_refused(self) -> None:
         """Both servers refuse unknown gates, gates without a value, and an interval of 0."""
         for options in (
             ("--feature-gates=CompactHashChek=true",),

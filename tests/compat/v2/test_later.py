@@ -12,7 +12,7 @@ from tests.support.servers.processes import Etcd36Process, Etcd37Process, EtcdPr
 
 
 class LaterMembersTests(CommandCase):
-    def test_they_join_and_live(self) -> None:
+    def test_later_members_join_and_can_be_restarted(self) -> None:
         """Members of etcd 3.6 and 3.7 can join a cluster whose log has v2 entries, some from etcd 3.5.
 
         From then on, v2 keys cannot be changed, and all members of etcd can be restarted and upgraded.

@@ -64,7 +64,7 @@ class PollsTests(SynchronousTestCase):
 
 
 class LargeTests(SynchronousTestCase):
-    def test_a_small_run(self) -> None:
+    def test_small_run_gives_the_expected_answers(self) -> None:
         """Both servers give the expected answers, also in rows whose predecessors are left out."""
         options = ("--rows=page-after,replay,hash,v2-delete", "--servers=etcd,sqlite", "--size=0.002")
         command = [sys.executable, "-m", "bench.large", *options, f"--results={Path(self.mktemp()).absolute()}"]

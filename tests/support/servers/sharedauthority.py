@@ -88,7 +88,7 @@ class SharedAuthorityMixin:
         self.assertRaises(CertificateFileError, self.start, directory)
         self.assertEqual(self.start(self.new_directory()), authority)
 
-    def test_table_of_another_program(self) -> None:
+    def test_table_of_another_program_is_refused(self) -> None:
         """Another program's table named certificate_authority is not taken for the member's table."""
         self.scratch.execute("CREATE TABLE certificate_authority (name text)")
         with self.assertRaisesRegex(BackendError, "another program .* certificate_authority"):

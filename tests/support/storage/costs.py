@@ -56,7 +56,7 @@ class PartCases(WithBackend):
                     found = self.backend.columns_at(key, end, last, limit)
                     self.assertEqual(found, reference.columns_at(key, end, last, limit))
 
-    def test_compaction_of_a_tombstone_without_an_entry(self) -> None:
+    def test_compaction_fails_at_a_tombstone_without_an_entry(self) -> None:
         """A compaction fails and deletes nothing if a tombstone has no entry in key_revisions.
 
         That holds although the put was left by an earlier compaction.

@@ -118,7 +118,7 @@ class InconsistentTablesCases(OnDatabase):
         self.execute(f"DELETE FROM key_revisions WHERE revision = {pack(4)}")
         self.assert_found("a row and its entry")
 
-    def test_rows_of_another_cluster(self) -> None:
+    def test_rows_of_another_cluster_are_detected(self) -> None:
         """Rows of another cluster are detected, although they have the same revisions and valid checksums."""
         self.begin()
         for change in ({"value": b"other"}, {"key": b"other"}):

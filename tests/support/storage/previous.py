@@ -11,7 +11,7 @@ from twistedkv.storage.previous import previous_rows
 class PreviousRowsCase(BackendCase):
     """The rows that other rows have replaced."""
 
-    def test_previous_rows(self) -> None:
+    def test_previous_row_is_the_newest_before_the_transaction(self) -> None:
         """The previous row is the key's newest row before the transaction, unless the key did not exist then."""
         long = bytes(2_000)  # PostgreSQL indexes only the beginning of these keys
         rows = [

@@ -58,7 +58,7 @@ class TenantTests(ConsoleCase, HTTPCase):
             self.run_command("put", "shop/3", "", ETCDCTL_CERT=str(pair.certificate), ETCDCTL_KEY=str(pair.key))
             self.tkv("--user", f"shop:{PASSWORD}", "put", "shop/3", "")
 
-    def test_one_exceeds_its_limits(self):
+    def test_exceeded_limits_affect_only_their_user(self):
         """One user fills its prefix and exceeds its rate. No request of the other fails, and there is no alarm."""
         for prefix in ("shop/", "blog/"):
             self.tkv(*ROOT, "quota", "set", prefix, "--keys", "3")

@@ -94,7 +94,7 @@ class ClientTests(CatalogCase):
         self.change(registered(self.a, SICK), gone(self.b), registered(db, maintenance=""))
         until("Prometheus has the changes", lambda: health() == {self.a.address: "critical", db.address: "maintenance"})
 
-    def test_py_consul(self) -> None:
+    def test_py_consul_follows_each_change(self) -> None:
         """The blocking queries of py-consul end with each change, also with one during a restart.
 
         Refusals are exceptions.

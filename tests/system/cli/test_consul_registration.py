@@ -301,7 +301,7 @@ class CommandLineTests(ConsulCommandCase):
         self.consul("services deregister db.hcl")
         self.assertEqual(self.watch("-type=service -service=web") + self.watch("-type=checks -service=db"), [])
 
-    def test_commands(self) -> None:
+    def test_consul_command_manages_services(self) -> None:
         """Consul's command line registers, watches, disables and deregisters services."""
         self.serve(*REGISTERING)
         self.use_all_commands()

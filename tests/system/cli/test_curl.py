@@ -132,7 +132,7 @@ class ChoiceTests(_Case):
         self.assertEqual((standby.targets, ready.targets), (["/readyz"], ["/readyz", "/kv/a"]))
         self.assertEqual(self.tkv(f"--endpoints={dead},{standby.url}", "curl", "-w", "%{http_code}", "/kv/a"), "503")
 
-    def test_no_other_host(self) -> None:
+    def test_requests_reach_no_other_host(self) -> None:
         """Neither a proxy, nor a redirection, nor a URL in a file takes a request to another server."""
         other = self.stub()
         server = self.stub(307, f"{other.url}/moved")

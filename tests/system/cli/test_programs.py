@@ -120,7 +120,7 @@ class RegisterTests(Case):
         self.end_program(7)
         self.expect_end(7)
 
-    def test_stubborn_program(self) -> None:
+    def test_program_that_ignores_sigterm_is_killed(self) -> None:
         """Even without a cluster, a program gets SIGTERM after the drain, and is killed if it does not end."""
         setup = "from twistedkv.agent.supervisor import program; program.KILL_AFTER_S = 0"
         self.tkv(*REGISTER, "--command-timeout=2s", "--drain=10ms", "--stop-timeout=1s", *REPORTER, setup=setup)

@@ -23,7 +23,7 @@ class QuotaTests(CommandCase):
         output = self.run_command(_TWISTEDKVCTL_COMPLETE="bash_complete", **variables).stdout
         return [each.partition(",")[2] for each in output.split()]
 
-    def test_refusals(self) -> None:
+    def test_refusals_have_a_hint_and_an_exit_status(self) -> None:
         """Each refusal by a quota has a hint, and the exit status that the manual gives.
 
         The global --user option logs in, and the command's own --user option names the user who gets the quota.

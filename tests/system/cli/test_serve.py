@@ -66,7 +66,7 @@ class ConnectionTests(CommandCase):
         connection.request("GET", path)
         return json.load(connection.getresponse())
 
-    def test_limit(self) -> None:
+    def test_clients_are_refused_near_the_file_limit(self) -> None:
         """The command raises its limit of open files.
 
         Near the hard limit it refuses clients, says so once, and continues.
@@ -83,7 +83,7 @@ class ConnectionTests(CommandCase):
         first.close()
         until("there is room again", lambda: self.get(self.connect(), "/services") == {})
 
-    def test_large_bodies(self) -> None:
+    def test_large_bodies_arrive_whole(self) -> None:
         """Large responses arrive whole and one after the other, while another client does not read its response."""
         meta = {f"m{number}": "x" * 500 for number in range(60)}
         instances = [Instance("web", f"127.0.0.1:{port}", meta=meta) for port in range(1, 41)]

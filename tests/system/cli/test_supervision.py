@@ -325,7 +325,7 @@ class SentinelProcessTests(Case):
         os.killpg(self.process.pid, signal.SIGKILL)
         self.output.until_closed()
 
-    def test_other_shells(self) -> None:
+    def test_sentinels_work_with_other_shells(self) -> None:
         """The sentinels work where /bin/sh is BusyBox, which goes by its name, or bash, which obeys variables."""
         self.patch(sentinels, "_SHELL", shutil.which("bash"))
         self.patch(os, "environ", {**os.environ, "TMOUT": "1", "SHELLOPTS": "noexec"})

@@ -239,7 +239,7 @@ class BlockingClientTests(ServerCase):
             self.assertGreater(second.revision, 0)
         self.assertEqual(self.kv.get_prefix("job/"), [])
 
-    def test_mirror(self) -> None:
+    def test_mirror_starts_when_it_is_read(self) -> None:
         """A mirror starts when it is first read. Its callback may use the client."""
         copied: SimpleQueue[int] = SimpleQueue()
         self.kv.put("config/a", "1")

@@ -108,7 +108,7 @@ class ProbeCase(TestCase):
 
 class HttpTests(ProbeCase):
     @deferred
-    async def test_output(self) -> None:
+    async def test_output_has_status_and_body_but_no_secrets(self) -> None:
         """The output has the status and the body, but no secret that was sent, even if the server repeats it."""
         address = self.serve(lambda to: to.sendall(b"HTTP/1.0 401 No\r\n\r\n" + self.requests[-1]))
         headers = {"X-Token": "secret-a", "host": "web.example", "user-agent": "me"}
@@ -182,7 +182,7 @@ class HttpTests(ProbeCase):
         self.assertEqual(asked[-1], "web.example")
 
     @deferred
-    async def test_redirect(self) -> None:
+    async def test_redirect_to_another_host_is_not_followed(self) -> None:
         """A redirect to another host passes and is not followed, so the headers reach no other server, nor a proxy."""
         other = self.answering().replace("127.0.0.1", "127.1")  # another name for it
         self.patch(os, "environ", {**os.environ, "http_proxy": f"http://{other}", "no_proxy": ""})
@@ -200,7 +200,7 @@ class HttpTests(ProbeCase):
         return f"http://{self.serve(answer)}/a/up"
 
     @deferred
-    async def test_redirect_on_the_same_server(self) -> None:
+    async def test_redirect_on_the_same_server_is_followed(self) -> None:
         """A redirect on the same server is followed with the same headers, however its location is written.
 
         The last response decides.
@@ -220,7 +220,7 @@ class HttpTests(ProbeCase):
         self.assertEqual(await self.first(self.redirecting("/b")), (True, "HTTP/1.1 200 OK: ok"))
 
     @deferred
-    async def test_redirect_to_another_port(self) -> None:
+    async def test_redirect_to_another_port_is_followed(self) -> None:
         """A redirect to another port is followed without the headers, unless it leads to TLS.
 
         For TLS, the check's CA applies.
@@ -256,7 +256,7 @@ class HttpTests(ProbeCase):
         await self.until(lambda: health.result.is_passing)
 
     @deferred
-    async def test_case_of_headers(self) -> None:
+    async def test_header_names_keep_their_case(self) -> None:
         """The names of headers are sent as they were given."""
         await self.first(f"http://{self.answering()}", headers={"X-API-KEY": "a", "x_lower": "b"})
         self.assertIn(b"\r\nX-API-KEY: a\r\nx_lower: b\r\n", self.requests[0])
@@ -294,7 +294,7 @@ class HttpTests(ProbeCase):
 
 class ManyChecksTests(ProbeCase):
     @deferred
-    async def test_hanging_targets(self) -> None:
+    async def test_hanging_targets_block_no_other_check(self) -> None:
         """Checks of hanging targets need no threads, and do not keep another check from running."""
         threads = threading.active_count()
         for _ in range(200):
@@ -357,7 +357,7 @@ class ManyChecksTests(ProbeCase):
 
 class CommandTests(ProbeCase):
     @deferred
-    async def test_output(self) -> None:
+    async def test_output_has_status_and_both_streams(self) -> None:
         """The output has the exit status and both streams.
 
         Neither much output nor a child in the background holds up the check.
@@ -369,7 +369,7 @@ class CommandTests(ProbeCase):
         self.assertTrue((await self.first("(while echo; do sleep 0.1; done) &"))[0])
 
     @deferred
-    async def test_command_line(self) -> None:
+    async def test_command_line_is_hidden(self) -> None:
         """The command line is not shown in the output, even if the shell repeats it."""
         self.assertEqual(await self.first("tr '\\0' ' ' </proc/$$/cmdline"), (True, "exit status 0: /bin/sh -c ***"))
 
@@ -386,7 +386,7 @@ class CommandTests(ProbeCase):
         self.assertEqual([each.output for each in results if not each.is_passing], [])
 
     @deferred
-    async def test_hanging_commands(self) -> None:
+    async def test_hanging_commands_block_no_other_command(self) -> None:
         """Hanging commands do not keep other commands from running until their time is over."""
         self.patch(runners, "MAX_COMMANDS", 1)
         self.patch(runners, "_NEW_COMMAND_S", 0.05)

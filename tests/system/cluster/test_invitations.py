@@ -484,7 +484,7 @@ class ClientTests(_Case):
             ):
                 self.assertIn(b"permission denied", other(*command.split()).stderr, command)
 
-    def test_login_at_second_cluster(self) -> None:
+    def test_login_at_second_cluster_replaces_nothing(self) -> None:
         """A login at a second cluster replaces neither the profile nor the files of the first.
 
         The token stays usable after the refusal.

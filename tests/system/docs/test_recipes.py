@@ -113,7 +113,7 @@ print(page.status_code, page.text)
 """
         self.assert_prints(program, "404", "503 Back at noon")
 
-    def test_background_job(self) -> None:
+    def test_background_job_fails_over(self) -> None:
         """One process runs the job. When that process is killed, the other one takes over."""
         self.copy(example("python/background_job.py"))
         program = "import background_job, threading; background_job.create_app(); threading.Event().wait()"
@@ -126,7 +126,7 @@ print(page.status_code, page.text)
         first.kill()
         self.assertEqual(self.line(second.stdout), "cleaning up\n")
 
-    def test_daily_job(self) -> None:
+    def test_daily_job_runs_once_a_day(self) -> None:
         """One of two programs runs the daily job, once.
 
         When that program ends, the other one runs the job the next day.
@@ -251,7 +251,7 @@ with kv.mirror_settings("shop/", Settings, lambda new: changes.put((new, kv.coun
         """The third request is refused."""
         self.assert_prints(example("python/rate_limit.py").read_text())
 
-    def test_deployment(self) -> None:
+    def test_deployment_gives_up_while_another_one_runs(self) -> None:
         """A deployment waits for the previous deployment, or gives up after its timeout."""
         program = example("python/deployment.py").read_text()
         self.assert_prints(program, "copying", "restarting")

@@ -175,7 +175,7 @@ class CheckTests(SynchronousTestCase):
             (advice,) = (each.advice for each in run_checks(ClusterFacts(_NOW, [failing])) if error[-9:] in each.text)
             self.assertEqual("`tkv compaction 70`" in advice, is_full, advice)
 
-    def test_name_that_is_a_word(self) -> None:
+    def test_name_that_is_a_word_is_quoted(self) -> None:
         """A member's name that is an ordinary word is quoted in a sentence, but not in a command."""
         lost = replace(member(3), name="a", status=None, error="refused")
         findings = run_checks(ClusterFacts(_NOW, [member(1), member(2), lost]))
@@ -230,7 +230,7 @@ class CheckTests(SynchronousTestCase):
         going_on = member(1, downgradeInfo=DowngradeInfo(enabled=True, targetVersion="3.5.0"))
         self.assertIn("is being downgraded to 3.5.0: m1 3.5.33, m2", self.found_one(going_on, member(2), old))
 
-    def test_releases_of_twistedkv(self) -> None:
+    def test_release_of_each_member_is_named(self) -> None:
         """The finding names each member's program and release, although all report the same version of etcd's API."""
         ours = probe_of({'twistedkv_build_info{python="3.11.2",version="0.2.0"}': 1.0})
         first = probe_of({'twistedkv_certificate_expiration_timestamp_seconds{type="client"}': 9.0})

@@ -112,6 +112,6 @@ class ExposureTests(SynchronousTestCase):
         self.assertEqual(self.found("client", has_users=False), [["--trusted-ca-file"]])
         self.assertEqual(self.found("peer"), [["--peer-trusted-ca-file"]])
 
-    def test_v2(self):
+    def test_v2_api_on_one_member_is_reported(self):
         """The v2 API is reported even if only one member has it."""
         self.assertEqual(self.found(with_v2={_THIRD}), [["--enable-v2=false"]])

@@ -39,7 +39,7 @@ class LinkTests(SynchronousTestCase):
     def found(self, *members):
         return lines(check_links(ClusterFacts(_NOW, members)))
 
-    def test_all_work(self):
+    def test_working_links_are_one_finding(self):
         """If all links between the members work, there is a single finding."""
         self.assertRegex(self.found(*map(inspected, (1, 2, 3))), r"^ok: .*all members.*\Z")
 
@@ -50,7 +50,7 @@ class LinkTests(SynchronousTestCase):
         found = self.found(inspected(1, broken=[3]), inspected(2), inspected(3, broken=[1]))
         self.assertEqual((found.count("problem"), found.count("other direction")), (2, 0))
 
-    def test_moved_member(self):
+    def test_moved_member_is_one_finding(self):
         """Members that cannot reach a moved member share a finding, which has the command with the new URL."""
         moved = inspected(2, peer_urls=["http://new"])
         found = self.found(inspected(1, broken=[2]), moved, inspected(3, broken=[2]))
@@ -64,12 +64,12 @@ class LinkTests(SynchronousTestCase):
         replica = replace(inspected(3), name="r@replica", is_learner=True)
         self.assertRegex(self.found(inspected(1, broken=[3]), inspected(2), replica), r"^warning: .*\Z")
 
-    def test_member_that_is_down(self):
+    def test_member_that_is_down_is_not_reported_again(self):
         """A member that is down is not reported a second time, and is not listed in the OK finding."""
         found = self.found(inspected(1, broken=[3]), inspected(2, broken=[3]), MemberFacts("m3", 3))
         self.assertRegex(found, r"^ok: .* m1, m2 .*\Z")
 
-    def test_why_a_member_is_down(self):
+    def test_finding_says_why_a_member_is_down(self):
         """The finding of a member that is down says what its peers have found.
 
         The reason is that a member without links never serves clients.
@@ -78,7 +78,7 @@ class LinkTests(SynchronousTestCase):
             members = [inspected(1, broken), inspected(2, broken), MemberFacts("m3", 3)]
             self.assertIn(expected, run_checks(ClusterFacts(_NOW, members))[0].advice)
 
-    def test_member_that_cannot_test(self):
+    def test_metrics_replace_a_missing_test(self):
         """A member that cannot test its links is judged by its metrics."""
         for active, expected in (((1, 1), "^ok: .*m3 were not tested"), ((1, 0), "^warning: m3 .* m2"), ((), "^warn")):
             metrics = {f'etcd_network_active_peers{{Remote="{n}"}}': value for n, value in enumerate(active, 1)}
@@ -109,7 +109,7 @@ class KeyTests(SynchronousTestCase):
         third = inspected(3, keys=["b", "a"], metrics={"twistedkv_encryption_pending": 1})
         self.assertRegex(self.found(["b"], ["b"], third=third), "^ok: .*in progress on m3")
 
-    def test_earlier_release(self):
+    def test_key_of_an_earlier_release_is_not_compared(self):
         """The metrics of an earlier release tell whether the member has a key, but not which key."""
         found = self.found(["a"], ["a"], third=earlier(3, {"twistedkv_encryption_enabled": 1}))
         self.assertRegex(found, "^warning: .*m3 was not compared.*\nok: .* on m1, m2 ")
@@ -137,7 +137,7 @@ class RestoreTests(SynchronousTestCase):
         self.assertEqual(self.levels(Rehearsal.RESTORED, revision=6, waiting_s=3), ["ok"])
         self.assertEqual(self.levels(Rehearsal.RESTORED, revision=6, age_seconds=60), ["ok"])
 
-    def test_one_member_for_each_place(self):
+    def test_one_member_tests_each_location(self):
         """One member tests each backup location, a follower if possible.
 
         A member without a backup has nothing to test.
@@ -166,7 +166,7 @@ class GoodNewsTests(SynchronousTestCase):
         good = " ".join(self.good(member(1, MetricsResponse(ScrapedMetrics(), skew_s=None))))
         self.assertNotRegex(good, "quota|clock")
 
-    def test_replica_that_fails_writes(self):
+    def test_replica_that_fails_writes_is_not_reported_as_ok(self):
         """A replica whose writes fail is not said to serve all requests."""
         replica = replace(member(2), name="r@replica", is_learner=True, endpoints=[], write_error="timed out")
         self.assertNotIn("replica,", " ".join(self.good(member(1), replica)))

@@ -32,7 +32,7 @@ class ServiceTests(TestCase):
         self.catalog = Catalog(Channel([f"http://{_HOST}:1"], self.reactor))
         self.udp = self.enterContext(socket.socket(type=socket.SOCK_DGRAM))
 
-    async def test_start_and_stop(self) -> None:
+    async def test_servers_answer_until_they_are_stopped(self) -> None:
         """Both servers answer after the start, and their ports are free after the stop."""
         dns = DNSService(self.reactor, (_HOST, 0), 10, self.catalog, "service.internal")
         http = HTTPService(self.reactor, (_HOST, 0), 10, self.catalog, ConsulSettings())

@@ -21,7 +21,7 @@ class ReadingTests(MemoryCommandCase):
         self.cluster.advance(1.2)
         self.successResultOf(changed)
 
-    def test_settling(self) -> None:
+    def test_wait_for_changes_to_settle_is_limited(self) -> None:
         """Neither other keys nor an outage count as a change. Changes that never pause end the wait after a while."""
         changed = self.begin(self.reads.until_changed(1))
         self.put("b", "new")

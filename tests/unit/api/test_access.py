@@ -133,7 +133,7 @@ class AccessControlTests(SynchronousTestCase):
             (self.member.access.early_calls.size_bytes, len(self.member.member.requests.apply_wait)), (0, 0)
         )
 
-    def test_a_token_of_a_login_that_never_comes(self) -> None:
+    def test_a_token_whose_login_never_comes_is_refused(self) -> None:
         """Calls with a token whose login is never applied are refused after a while. Nothing is kept for each call."""
         self.enable()
         calls = [self.begin(RequiredAccess.KEYS, {"token": "abc.999999"}) for _ in range(3)]

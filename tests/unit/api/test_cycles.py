@@ -67,7 +67,7 @@ class CallTests(RestCase):
             del call
             self.member.turn()
 
-    def test_calls_that_wait_for_a_key(self) -> None:
+    def test_abandoned_calls_leave_no_cycle(self) -> None:
         """Calls that wait for a key leave no reference cycle when their clients give up."""
         for name, request in (("Lock", LockRequest(name=b"m")), ("Campaign", CampaignRequest(name=b"e"))):
             self.member.answer(name, request)
@@ -111,7 +111,7 @@ class CallTests(RestCase):
 
 
 class HTTPTests(RestCase):
-    def test_streams_and_long_polls(self) -> None:
+    def test_streams_and_long_polls_leave_no_cycle(self) -> None:
         """Streams and long polls leave no reference cycle, whether they are dropped while waiting or after a change."""
         connections = []
         for directory in ("/kv/quiet/", "/kv/changed/"):

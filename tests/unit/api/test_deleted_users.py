@@ -45,7 +45,7 @@ class DeletedUserTests(SynchronousTestCase):
         self.assertTrue(call.done)
         return call.error
 
-    def test_later_user(self) -> None:
+    def test_certificate_does_not_identify_a_later_user(self) -> None:
         """The certificate of a deleted user does not identify the next user of the same name."""
         self.assertIsNone(self.read())
         self.assertIsNone(self.delete("ann"))

@@ -195,7 +195,7 @@ class LeaderTests(InterceptorCase):
         self.interceptor.stop()  # a second time is no error
         self.assertEqual((self.clock.getDelayedCalls(), self.member.leader_changes), ([], []))
 
-    def test_a_follower_that_is_stuck(self) -> None:
+    def test_a_stuck_follower_ends_its_watches(self) -> None:
         """The watches of a stuck follower end, because they would miss changes.
 
         Keepalives continue until the leader is lost.

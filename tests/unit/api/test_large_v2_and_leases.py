@@ -112,7 +112,7 @@ class V2Tests(V2Case):
         self.body(later)
         self.assertEqual(self.stored(), 2)
 
-    def test_an_event_for_many_watchers(self) -> None:
+    def test_an_event_reaches_many_watchers_in_slices(self) -> None:
         """Many watchers get an event over several turns, and the next write waits for that."""
         polls = [self.send("GET", "keys/d/00?wait=true") for _ in range(10)]
         self.send("PUT", "keys/d/00?value=new")

@@ -120,7 +120,7 @@ class OpenCallsTests(SynchronousTestCase):
         auth.apply(pb.AuthRoleAddRequest(name="other"))
         self.assertEqual([type(call.error) for call in calls], [OldAuthRevisionError, type(None)])
 
-    def test_a_change_that_may_be_repeated(self) -> None:
+    def test_a_change_that_takes_effect_is_not_refused(self) -> None:
         """A running change takes effect even if its user is deleted, so its client is not told that it was refused."""
         self.start()
         self.member.answer("UserGrantRole", pb.AuthUserGrantRoleRequest(user="ann", role="root"), "root")
@@ -163,7 +163,7 @@ class OpenCallsTests(SynchronousTestCase):
             self.member.turn()
             self.assertEqual([(call.sent, type(call.error)) for call in calls], [([], error)] * 3)
 
-    def test_a_new_service_that_names_no_keys(self) -> None:
+    def test_streams_that_name_no_keys_end_at_any_change(self) -> None:
         """The streams of a service that names no keys end at any change of rights, rather than continue unchecked."""
         self.start()
         open_calls = OpenCalls(self.member.access, self.fail)

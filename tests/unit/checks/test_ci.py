@@ -60,7 +60,7 @@ class StepTests(SynchronousTestCase):
         self.assertLessEqual({"  tests.a", "  tests.b", "  tests.c"}, set(lines))
         self.assertEqual(lines[-1], "7 passed, 3 failed, 0 skipped")
 
-    def test_failed_installation(self):
+    def test_failed_installation_is_reported_as_such(self):
         """A failed installation is not reported like a failed check."""
         self.assertIn("INSTALLATION", self.summary_of(["install-programs", "test"], Run(2, ""))[0])
 
@@ -73,7 +73,7 @@ class StepTests(SynchronousTestCase):
         self.assertIn("-m twisted.trial tests.test_0 ", lines[-3])
         self.assertEqual(lines[-1], f"3 passed, {len(tests)} failed, 1 skipped")
 
-    def test_flaky_test(self):
+    def test_flaky_test_passes_and_is_shown(self):
         """A test that succeeds when it is repeated passes, and is shown with its first traceback."""
         lines = self.summary_of(["a"], trial(3, ["tests.x"], message="at first"), trial(1), retried="a")
         self.assertEqual((self.commands[1][-1], self.steps[0].has_failed), ("tests.x", False))
@@ -92,7 +92,7 @@ class StepTests(SynchronousTestCase):
         self.summary_of(["test", "a"], trial(3, ["tests.x"]), Run(2, "crashed\n"), retried="a", keep_going=True)
         self.assertEqual([step.has_failed for step in self.steps], [True, True])
 
-    def test_real_command(self):
+    def test_both_streams_of_a_command_are_kept(self):
         """Both output streams of a real command are shown and kept, even if they are not UTF-8."""
         with redirect_stdout(StringIO()) as shown:
             run = run_command([sys.executable, "-c", r"import os; os.write(1, b'a\n'); os.write(2, b'\xff'); exit(3)"])

@@ -15,7 +15,7 @@ class TimeoutTests(SynchronousTestCase):
         """Every test has a timer, including this test, which has done nothing to get one."""
         self.assertGreater(signal.getitimer(signal.ITIMER_REAL)[0], 0)
 
-    def test_hanging_test(self):
+    def test_hanging_test_gets_an_error(self):
         """A hanging test gets an error although it catches exceptions, and its cleanups run."""
         cleaned = []
 

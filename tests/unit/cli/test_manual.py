@@ -48,7 +48,7 @@ class HelpTests(SynchronousTestCase):
         self.assertEqual(re.findall(r"^#+ .*", text, re.MULTILINE), ["## Members and quorum"])
         self.assertEqual(self.output("help", "concepts", "members-and-quorum"), text)
 
-    def test_beginning_of_a_word(self):
+    def test_beginning_of_a_word_finds_a_section(self):
         """The beginning of a word is enough to find a section, and the other sections that match are named."""
         self.assertEqual(self.output("help", "concepts", "lease"), self.output("help", "concepts", "leases"))
         self.assertIn("Point-in-time recovery", self.output("help", "backup", "recov").splitlines()[-1])
@@ -87,7 +87,7 @@ class HelpTests(SynchronousTestCase):
         self.assertEqual(result.exit_code, 0)
         self.assertIn("does not respond: ?", result.output)
 
-    def test_long_words_in_tables(self):
+    def test_long_words_in_tables_are_wrapped(self):
         """Long words in tables are wrapped, and not cut off."""
         self.assertEqual(formatted(f"| a | b |\n| --- | --- |\n| {'x' * 300} | y |\n").count("x"), 300)
 

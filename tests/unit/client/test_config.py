@@ -37,7 +37,7 @@ class FindingTests(MemoryClusterCase):
         self.channels.append(kv.channel)
         return kv
 
-    def test_same_as_the_command(self) -> None:
+    def test_finds_the_same_servers_as_the_command(self) -> None:
         """The client and the command interpret variables and profiles alike, although click reads the command's."""
         self.save(a={"endpoints": ["a:1"], "user": "ada", "password": "p"}, b={"endpoints": ["b:1"]})
         found = set()
@@ -59,7 +59,7 @@ class FindingTests(MemoryClusterCase):
             found.add(ours)
         self.assertEqual(len(found), 5)
 
-    def test_auto_sync(self) -> None:
+    def test_auto_sync_is_on_unless_endpoints_are_given(self) -> None:
         """Auto-sync is on unless endpoints are given.
 
         The members are saved, except those found through this machine's member.
@@ -94,7 +94,7 @@ class FindingTests(MemoryClusterCase):
             renewed, [TLSConfig(cert_file=files["cert"], key_file=files["key"], trusted_ca_file=files["cacert"])]
         )
 
-    def test_unusable_variables(self) -> None:
+    def test_unusable_variables_are_refused(self) -> None:
         """Unusable variables are refused at once instead of leading to another server, unless the client has URLs."""
         bad = {"PROFILE": "x", "ENDPOINTS": ",", "USER": "ada", "DISCOVERY_SRV": "x", "INSECURE_TRANSPORT": "maybe"}
         for name, value in bad.items():

@@ -246,7 +246,7 @@ class EmptyValueTests(_Case):
             self.assertEqual(load_config({}, variables), self.default)
         self.assertEqual(self.warnings, [])
 
-    def test_files(self) -> None:
+    def test_empty_values_in_files_count_as_unset(self) -> None:
         """In a file, an empty string, an empty list and a missing value count as unset, for every option."""
         path = Path(self.mktemp())
         for name in self.names:

@@ -81,7 +81,7 @@ class TokenTests(_Case):
         self.assertIn("missing.txt", self.refusal("--join=missing.txt"))
         self.assertIn("no token", self.refusal("--join", self.file(TEXT[4:].encode())))
 
-    def test_not_shown(self) -> None:
+    def test_token_is_not_shown(self) -> None:
         """Neither ``repr`` nor the message about a misplaced token shows the token."""
         self.assertNotIn("secret", repr(TOKEN))
         self.assert_hidden(repr(load("--join", TEXT)))
@@ -101,7 +101,7 @@ class JoinTests(_Case):
         config = load("--join", TEXT, "--name=c", "--address=127.0.0.3")
         self.assertEqual((config.name, urls(config)[3]), ("c", "https://127.0.0.3:2380"))
 
-    def test_address_of_the_replaced_member(self) -> None:
+    def test_address_of_the_replaced_member_is_used_if_local(self) -> None:
         """The address of the replaced member is the default only on a machine that has this address."""
         for former, expected in (("localhost", "localhost"), ("192.0.2.9", "127.0.0.1")):
             token = _token()

@@ -201,7 +201,7 @@ class JobTests(StreamCase):
         self.assertIn("256 of 300", warning)
         self.assertEqual(self.copied(), 256)
 
-    def test_ctrl_c_without_answer(self):
+    def test_ctrl_c_does_not_wait_for_a_hanging_cluster(self):
         """Ctrl-C does not wait long for a hanging cluster, and warns that one more transaction may be applied."""
         stopping = self.stop_console()
         self.cluster.advance(4)

@@ -206,7 +206,7 @@ class ImportTests(StreamCase):
             upload = UploadedFile("", b"", source.encode(), target.encode(), None)
             self.assertEqual(upload.key_for(name.encode()).decode(), expected, (source, target, name))
 
-    def test_keys_that_the_file_lacks(self):
+    def test_keys_that_the_file_lacks_are_kept(self):
         """Stored keys that the file lacks are kept, and the preview names them."""
         self.last("import", **file_of({"l/0": "ann", "l/1": "eve"}, "app/"))
         (warning,) = self.preview("import", **file_of({"l/0": "ann"}, "app/"))["warnings"]

@@ -88,7 +88,9 @@ class LineDiffTests(SynchronousTestCase):
 
     @settings(max_examples=500)
     @given(VALUES, st.none() | VALUES, st.none() | VALUES, VALUES)
-    def test_never_the_same(self, head: bytes, old: bytes | None, new: bytes | None, tail: bytes) -> None:
+    def test_different_values_always_look_different(
+        self, head: bytes, old: bytes | None, new: bytes | None, tail: bytes
+    ) -> None:
         """Even without colours, a diff shows a difference, and not the same one as its reverse. It is printable."""
         before, after = (each if each is None else head + each + tail for each in (old, new))
 

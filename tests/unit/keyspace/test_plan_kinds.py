@@ -152,7 +152,7 @@ class SizeTests(PlanCase):
         self.apply(undo)
         self.assertEqual(self.state(), before)
 
-    def test_deletion_that_is_too_large_for_watchers(self) -> None:
+    def test_deletion_that_is_too_large_for_watchers_is_divided(self) -> None:
         """A deletion whose events would be too large for watchers is divided into parts."""
         self.patch(units, "MAX_RUN_BYTES", 45_000)
         self.fill(b"a/", 2500)

@@ -92,7 +92,7 @@ class RefusalTests(PlanCase):
         self.apply(plan)
         self.assertEqual(list(self.state()), [b"m/1", b"m/3", b"n/2"])
 
-    def test_named_keys_that_must_not_be_read(self) -> None:
+    def test_named_keys_that_must_not_be_read_are_omitted(self) -> None:
         """Named keys that the user may not read are left out, whether they are sources or targets."""
         self.put(b"m/2")
         self.put(b"m/4")

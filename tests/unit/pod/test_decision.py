@@ -48,7 +48,7 @@ class DecideTests(SynchronousTestCase):
             self.assertEqual(last_pod(*answers), Bootstrap())
         self.assertEqual(last_pod(running(3, 0, 1), running(3, 0, 1)), Bootstrap())
 
-    def test_silence(self) -> None:
+    def test_waits_for_a_pod_that_does_not_answer(self) -> None:
         """A pod waits if another pod does not answer: that one may have data, even if the rest have or know of none."""
         for answers in product([EmptyPod(), running(5)], repeat=3):
             self.assertIsInstance(last_pod(*answers, SILENT), KeepWaiting)

@@ -37,7 +37,7 @@ class AlikeHeadsTests(RestCase):
         statuses = [self.put(f"/kv/{name}", b"v", "If-None-Match: *").status for name in "abab"]
         self.assertEqual(statuses, [201, 201, 412, 412])
 
-    def test_body_that_comes_later(self) -> None:
+    def test_late_body_is_written_to_its_own_key(self) -> None:
         """A body that arrives after its head is written to the key of that head."""
         self.put("/kv/a", b"1")
         connection, data = self.connect(), request("/kv/b", b"2", "PUT")

@@ -54,7 +54,7 @@ class RequestTests(SynchronousTestCase):
         )
         self.assertEqual(body, b'{"header":{"revision":"1"},"prev_kv":{"value":"YmFy"}}')
 
-    def test_empty_lines(self) -> None:
+    def test_empty_lines_before_a_request_are_ignored(self) -> None:
         """Empty lines before a request are ignored, wherever the data is split."""
         whole, data = Wire().send(PUT + PUT), b"\r\n" + PUT + b"\r\n\r\n\n" + PUT + b"\r\n"
         for cut in range(1, len(data)):

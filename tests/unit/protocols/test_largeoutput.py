@@ -234,7 +234,7 @@ class HTTP1Tests(OutputCase):
         self.reactor.advance(IDLE_TIMEOUT_S + CHECK_INTERVAL_S)
         self.assertFalse(wire.server.connected)
 
-    def test_many_connections(self) -> None:
+    def test_one_turn_writes_to_few_connections(self) -> None:
         """One turn writes to a limited number of connections, and a small response does not wait for the others."""
         for _ in range(MAX_AT_ONCE + 10):
             self.connect(request("/"))

@@ -124,7 +124,7 @@ class MemoryTests(SynchronousTestCase):
                 self.assertEqual(self.closed(), [False, True, False, False])
                 self.assertApproximates(self.port.request_memory.size_bytes, 600_000, 20_000)
 
-    def test_completed_requests(self) -> None:
+    def test_completed_requests_do_not_count(self) -> None:
         """Completed requests do not count towards the limit, although their connections stay open."""
         for _ in range(5):
             wire = self.connect(http1_incomplete(500_000))
@@ -132,7 +132,7 @@ class MemoryTests(SynchronousTestCase):
             wire.pump()
         self.assertEqual(self.closed(), 5 * [False])
 
-    def test_stalled_clients(self) -> None:
+    def test_largest_stalled_clients_are_closed(self) -> None:
         """The stalled clients with the most unread data are closed, until the others fit the limit."""
         for request in (http1_request, h2_request):
             with self.subTest(request.__name__):
@@ -144,13 +144,13 @@ class MemoryTests(SynchronousTestCase):
                 self.wait(1)
                 self.assertEqual(self.closed(), [False, True, False, True])
 
-    def test_one_large_response(self) -> None:
+    def test_one_large_response_may_exceed_the_limit(self) -> None:
         """A single large response may exceed the limit."""
         self.connect(http1_request(3 * LIMIT_BYTES))
         self.wait(2 * STALLED_CHECKS)
         self.assertEqual(self.closed(), [False])
 
-    def test_clients_that_read_slowly(self) -> None:
+    def test_clients_that_read_slowly_stay_connected(self) -> None:
         """The connections of clients that read slowly are not closed."""
 
         def read() -> None:
@@ -163,7 +163,7 @@ class MemoryTests(SynchronousTestCase):
         self.assertEqual(self.closed(), 3 * [False])
         self.assertLess(len(self.clients[0].received), 2 * LIMIT_BYTES)
 
-    def test_clients_that_read_as_much_as_they_ask_for(self) -> None:
+    def test_clients_that_keep_up_stay_connected(self) -> None:
         """Clients that read as much as they ask for are not closed, although their backlog does not become smaller."""
         stream_ids = count(3, 2)
 

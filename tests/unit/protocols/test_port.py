@@ -415,7 +415,7 @@ class GrpcTests(PortCase):
         self.say(wire, b"hold")
         self.assertEqual(self.timers(), [])
 
-    def test_deadlines(self) -> None:
+    def test_one_timer_serves_all_deadlines(self) -> None:
         """One timer waits for the earliest deadline, but at least for ``TICK_S``, and then for the next one."""
         wire, grpc = self.open()
         for deadline_s, timer_s in ((5.0, 5.0), (7.0, 5.0), (2.0, 2.0), (TICK_S / 2, TICK_S)):

@@ -28,7 +28,7 @@ class StopTests(MemoryClusterCase):
         for each in responses:
             self.failureResultOf(each, StoppedError)
 
-    def test_other_calls(self) -> None:
+    def test_other_calls_may_finish_until_the_timeout(self) -> None:
         """Calls other than streams may finish, and are told that the server has stopped when the time is over."""
         locking = self.begin(self.channel().unary(LOCK, LOCK.request()))
         self.cluster.shut_down(1)

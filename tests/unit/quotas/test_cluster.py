@@ -73,7 +73,7 @@ class FirstQuotaTests(ClusterCase):
         self.report(self.third.member_id, feature_level=QUOTAS - 1)
         self.assert_refused_for(f"m{self.third.member_id}")
 
-    def test_a_member_that_is_down(self):
+    def test_a_member_that_is_down_prevents_only_the_first_quota(self):
         """A member that is down prevents the first quota, but not later changes."""
         self.stop(self.third)
         self.assert_refused_for(f"m{self.third.member_id}")

@@ -214,7 +214,7 @@ class TransactionTests(PrefixCase):
     def test_invalid_requests_get_their_own_error(self):
         self.assertIsInstance(self.error(txn(put(b"a/3"), put(b"a/3"))), DuplicateKeyError)
 
-    def test_reading_an_old_revision(self):
+    def test_a_transaction_that_reads_an_old_revision_is_checked(self):
         """A transaction that reads an old revision is checked, although it is proposed inside another transaction."""
         old = pb.RangeRequest(key=b"a/1", revision=2)
         self.refused(txn(old, put(b"a/3")))
@@ -249,7 +249,7 @@ class InFlightTests(PrefixCase):
         self.assertEqual(self.together(*moves, put(b"a/1")), [True, False, True, False])
         self.passes(txn(delete(b"a/3"), put(b"a/1")), txn(delete(b"a/1"), put(b"a/3")))
 
-    def test_a_put_that_waits_behind_a_delete(self):
+    def test_a_put_that_waits_behind_a_delete_keeps_its_room(self):
         """A put that waits behind a delete needs room for its key, although it replaced the key when it was checked."""
         self.limit(b"a/", keys=1)
         self.passes(put(b"a/k"))
@@ -300,7 +300,7 @@ class PermissionTests(PrefixCase):
         self.assertEqual([type(each.error) for each in calls], [PermissionDeniedError] * 3)
         self.assertEqual(self.use(b"t/a/").refused, 0)
 
-    def test_a_quota_that_includes_the_keys_of_others(self):
+    def test_a_quota_over_the_keys_of_others_is_hidden(self):
         """A quota's prefix and numbers are only shown to users who may read all its keys."""
         self.limit(b"t/", keys=0)
         hidden = self.error(put(b"t/a/1"), "ann")

@@ -43,7 +43,7 @@ class ServiceTests(SynchronousTestCase):
         self.assertEqual(self.listed(), [Quota(prefix=b"a/", size_bytes=9, warn=False)])
         self.assertEqual((self.set(*LIMITS, prefix=b"a/").changed.quota, self.listed()), (Quota(prefix=b"a/"), []))
 
-    def test_invalid_changes(self):
+    def test_invalid_changes_do_not_raise_the_feature_level(self):
         """Neither an invalid change nor the removal of a quota that does not exist raises the feature level."""
         for request in (
             change(keys=1),
@@ -81,7 +81,7 @@ class ServiceTests(SynchronousTestCase):
         self.member.turn()
         self.assertEqual(([bool(each.sent) for each in calls], len(self.listed())), ([True, True, False, False], 2))
 
-    def test_a_limit_of_a_later_release(self):
+    def test_a_limit_of_a_later_release_is_not_stored(self):
         """A limit that only a later release knows is not stored, because nothing would enforce it."""
         known = Quota(prefix=b"a", keys=1)
         later = Quota.FromString(known.SerializeToString() + b"\x78\x01")

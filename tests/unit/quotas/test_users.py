@@ -135,7 +135,7 @@ class RateTests(UserCase):
         ):
             self.assertEqual(self.passed(name, request, count=1), expected, request)
 
-    def test_an_idle_user_with_a_quota(self):
+    def test_an_idle_user_with_a_quota_is_listed(self):
         """An idle user with a quota has a row.
 
         That is how a list learns that the quota of an administrator does not apply.

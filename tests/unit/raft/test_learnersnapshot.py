@@ -72,7 +72,7 @@ class SharingTests(SynchronousTestCase):
             self.assertIsNone(learnersnapshot.answer(node_of(3), replace(request, sender=stranger)))
         self.assertIsNone(learnersnapshot.answer(node_of(3, ConfState(voters=(1, 3))), request))
 
-    def test_learner_that_is_behind(self) -> None:
+    def test_learner_that_is_behind_promises_nothing(self) -> None:
         """A lagging learner promises nothing, but commits what the voter has applied if it has the same entry."""
         for log_term, commit in ((1, 2), (2, 4)):
             learner = node_of(3)

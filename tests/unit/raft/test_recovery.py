@@ -73,7 +73,7 @@ class AskingTests(RecoveringNodeCase):
         self.assertEqual(self.wait(10), [])
         self.assertFalse(self.recovering.has_leader)
 
-    def test_entries(self) -> None:
+    def test_asks_for_the_log_from_its_beginning(self) -> None:
         """A recovering member asks for the log from its beginning, and acknowledges only entries before its own log."""
         (answer,) = self.step(MessageType.APPEND, 2, term=2, log_term=2, index=4)
         self.assertIs(answer.type, MessageType.HEARTBEAT_RESPONSE)
@@ -87,7 +87,7 @@ class AskingTests(RecoveringNodeCase):
             self.assertEqual((answer.reject, answer.index), (False, acknowledged))
         self.assertEqual((self.recovering.is_complete, self.recovering.beginning), (True, entries[:3]))
 
-    def test_leader_that_counts_on_it(self) -> None:
+    def test_leader_that_counts_on_its_log_is_replaced(self) -> None:
         """A leader that counts on the recovering member's log is asked to hand over to a connected voter.
 
         If it does not, it gets a later term.
@@ -107,7 +107,7 @@ class AskingTests(RecoveringNodeCase):
             self.step(MessageType.HEARTBEAT, 2, term=2, commit=4)
         self.assertEqual(self.recovering.term, 2)
 
-    def test_snapshot_that_is_too_old(self) -> None:
+    def test_asks_again_after_a_snapshot_that_is_too_old(self) -> None:
         """After a snapshot that is too old, the member stores entries, and later asks again.
 
         It asks once the leader has committed an entry of its own term.
@@ -146,7 +146,7 @@ class LendingTests(RecoveringNodeCase):
         self.assertEqual((healthy.role, log.slice(4, 4)), (Role.LEADER, [LAST]))
         self.assertEqual([nodes[1].mode, nodes[2].mode], [RecoveryMode.ASKING, RecoveryMode.ASKING])
 
-    def test_only_if_it_helps(self) -> None:
+    def test_lends_only_if_it_helps(self) -> None:
         """A recovering member gives the others time to elect a leader before it lends its log.
 
         It cannot help a candidate whose log ends before its own.
@@ -156,7 +156,7 @@ class LendingTests(RecoveringNodeCase):
         self.assertIs(self.refuse(index=2), RecoveryMode.ASKING)
         self.assertIs(self.refuse(), RecoveryMode.LENDING)
 
-    def test_unknown_configuration(self) -> None:
+    def test_does_not_campaign_if_the_voters_may_have_changed(self) -> None:
         """A recovering member does not campaign if the voters may have changed."""
         changed = recovering_node(last=LAST._replace(type=EntryType.CONF_CHANGE))
         joint = recovering_node(voters=VOTERS._replace(voters_outgoing=(1, 2)))

@@ -219,7 +219,7 @@ class LimitTests(SynchronousTestCase):
         log.append([Entry(2, 21, b"abc")])
         check()
 
-    def test_a_follower_whose_disk_hangs(self) -> None:
+    def test_a_follower_whose_disk_hangs_drops_appends(self) -> None:
         """A follower whose disk hangs drops appends, and says so.
 
         It accepts them again when it has written and applied the earlier ones.
@@ -254,7 +254,7 @@ class LimitTests(SynchronousTestCase):
         append(node, b"")
         self.assertEqual(node.log.last_index, 5)
 
-    def test_a_leader_that_does_not_apply(self) -> None:
+    def test_a_leader_that_does_not_apply_refuses_proposals(self) -> None:
         """A leader that does not apply refuses proposals, but can still append the probe for its successor."""
         node = leader(1, 2, 3)
         node.report_applied(1)

@@ -20,7 +20,7 @@ class DeferredGroupTests(SynchronousTestCase):
 
 
 class AllOfTests(SynchronousTestCase):
-    def test_results(self) -> None:
+    def test_results_keep_their_order(self) -> None:
         """The results are in the order of the Deferreds, whenever those fire."""
         late = Deferred()
         results = Deferred.fromCoroutine(all_of([late, succeed(2)]))

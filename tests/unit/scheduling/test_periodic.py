@@ -110,13 +110,13 @@ class ScheduleTests(TaskCase):
         self.successResultOf(done)
         self.assertEqual(self.task.calls, ["check"])
 
-    def test_a_check_that_asks_for_a_check(self) -> None:
+    def test_checks_do_not_nest(self) -> None:
         """A check that asks for a check causes no second call within the first."""
         self.task.action = self.task.check_now
         self.pass_intervals()
         self.assertEqual(self.task.checks, 1)
 
-    def test_a_delay(self) -> None:
+    def test_a_delay_holds_back_checks_but_not_ticks(self) -> None:
         """A delay holds back all checks but no tick, and does not count as a success."""
         self.task.action = raising(OSError("full"))
         self.pass_intervals()
@@ -144,7 +144,7 @@ class ErrorTests(TaskCase):
             self.assertEqual(self.task.is_failing, bool(text))
         self.assertEqual((len(self.task.failures), self.task.reports), (5, ["full", "gone", "full", "full"]))
 
-    def test_the_default_report(self) -> None:
+    def test_the_default_report_logs_an_error(self) -> None:
         """The default report logs an error with the task and the cause, without a traceback."""
         error = OSError("full")
         with capturedLogs() as events:
@@ -175,7 +175,7 @@ class ErrorTests(TaskCase):
         self.waiting.cancel()
         self.assertEqual((len(self.flushLoggedErrors(CancelledError)), self.task.is_failing), (1, True))
 
-    def test_an_error_in_the_tick(self) -> None:
+    def test_an_error_in_the_tick_prevents_no_check(self) -> None:
         """An error in the tick prevents no check, and is logged again only after a tick without an error."""
         broken = raising(ZeroDivisionError("a mistake"))
         for tick in (broken, broken, lambda: None, broken):
@@ -184,7 +184,7 @@ class ErrorTests(TaskCase):
         self.assertEqual((self.task.checks, len(self.flushLoggedErrors(ZeroDivisionError))), (4, 2))
         self.assertFalse(self.task.is_failing)
 
-    def test_an_error_in_the_report(self) -> None:
+    def test_an_error_in_the_report_is_only_logged(self) -> None:
         """An error in the report is logged as a bug, and reaches neither the caller nor the loop."""
         self.patch(self.task, "report", raising(ZeroDivisionError("a mistake")))
         self.task.action = raising(OSError("full"))
@@ -194,7 +194,7 @@ class ErrorTests(TaskCase):
 
 
 class StopTests(TaskCase):
-    def test_stop(self) -> None:
+    def test_stop_cancels_the_call(self) -> None:
         """A stop cancels the running call, which is not a failure.
 
         Nothing is called afterwards, and the stop may be repeated.
@@ -208,7 +208,7 @@ class StopTests(TaskCase):
         self.pass_intervals(2)
         self.assertEqual((self.cancelled, self.task.calls, self.task.failures), (1, ["check"], []))
 
-    def test_a_call_that_waits_for_several_results(self) -> None:
+    def test_cancelling_several_results_is_no_failure(self) -> None:
         """Cancelling a call that waits for several results is not a failure, although it raises another error."""
         self.task.action = lambda: gatherResults([self.hang(), self.hang()], consumeErrors=True)
         self.pass_intervals()
@@ -230,7 +230,7 @@ class StopTests(TaskCase):
         self.pass_intervals()
         self.assertEqual(self.task.checks, 2)
 
-    def test_a_last_check(self) -> None:
+    def test_a_last_check_replaces_the_running_call(self) -> None:
         """A last check replaces the running call, ignores a delay, is waited for, and is made only once."""
         self.task.action = self.hang
         self.pass_intervals()
@@ -243,14 +243,14 @@ class StopTests(TaskCase):
         self.successResultOf(self.task.stop_with_last_check(2.0))
         self.assertEqual(self.task.checks, 2)
 
-    def test_a_second_stop_during_the_last_check(self) -> None:
+    def test_a_second_stop_does_not_cancel_the_last_check(self) -> None:
         """A second stop does not cancel the last check that the first stop has started."""
         self.task.action = self.hang
         stopped = self.task.stop_with_last_check(2.0)
         self.successResultOf(self.task.stop_with_last_check(2.0))
         self.assertNoResult(stopped)
 
-    def test_a_last_check_that_hangs(self) -> None:
+    def test_a_last_check_that_hangs_is_cancelled(self) -> None:
         """A last check that hangs is cancelled at the time limit, and the stop succeeds."""
         self.task.action = self.hang
         stopped = self.task.stop_with_last_check(2.0)
@@ -258,7 +258,7 @@ class StopTests(TaskCase):
         self.successResultOf(stopped)
         self.assertEqual((self.cancelled, self.task.failures), (1, []))
 
-    def test_a_last_check_that_fails(self) -> None:
+    def test_a_last_check_that_fails_is_reported(self) -> None:
         """A last check that fails is reported, and the stop succeeds."""
         self.task.action = raising(OSError("full"))
         self.successResultOf(self.task.stop_with_last_check(2.0))

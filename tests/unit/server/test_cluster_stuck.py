@@ -135,7 +135,7 @@ class LeaderTests(StuckCase):
         self.assert_replaced(old, 1.0)
         self.assert_recovers()
 
-    def test_its_database_hangs(self) -> None:
+    def test_hands_over_when_its_hanging_database_fills_memory(self) -> None:
         """A leader whose database hangs leads while it can keep the changes in memory, and then hands over."""
         old, other, _ = self.started()
         old.slow_database()
@@ -201,7 +201,7 @@ class SlowTests(StuckCase):
             self.delay(station.wal_worker, 0.9)
             self.assert_undisturbed(8, lambda: stations[0].put(b"k"))
 
-    def test_a_large_entry(self) -> None:
+    def test_a_large_entry_causes_no_election(self) -> None:
         """The leader stays although the slices of a large entry take many election timeouts."""
         leader, *_ = self.started(size=SliceSize(1, 100), budget_s=0, pause_s=0.05)
         self.grant(leader, 1, 600)
@@ -212,7 +212,7 @@ class SlowTests(StuckCase):
         answer = leader.propose(request)
         self.assert_undisturbed(4, lambda: self.assertFalse(answer.done))
 
-    def test_a_large_transaction_of_the_database(self) -> None:
+    def test_a_large_transaction_gets_time_for_its_size(self) -> None:
         """A large transaction of the database may take as long as its size explains before the leader is replaced."""
         leader, *_ = self.started()
         self.patch(writebehind, "SLOWEST_BYTES_PER_S", 4000)
@@ -255,7 +255,7 @@ class SeveralTests(StuckCase):
         self.assert_keeps_leading(stations[0])
         self.assert_recovers()
 
-    def test_the_only_member(self) -> None:
+    def test_the_only_member_limits_its_backlog(self) -> None:
         """A stuck single member keeps a limited number of bytes, and refuses or times out the other writes."""
         self.patch(proposals, "MAX_WAITING_BYTES", 3 * BACKLOG_BYTES)
         (only,) = self.started(1)

@@ -12,7 +12,7 @@ ME, CONNECTED, DOWN = 1, 2, 3
 
 
 class AskOthersTests(PlayedCase):
-    def test_members_that_do_not_answer(self) -> None:
+    def test_members_that_do_not_answer_are_left_out(self) -> None:
         """Members that do not answer are left out.
 
         A member that is down for days is not reported each time it is asked.

@@ -83,7 +83,7 @@ class ReplicaTests(WiredCase):
         for each in self.running():
             self.failureResultOf(self.settled(self.changes(each).promote(REPLICA, lambda: True)), LearnerNotReadyError)
 
-    def test_restart_without_the_option(self) -> None:
+    def test_restart_without_the_option_makes_a_plain_learner(self) -> None:
         """A replica that restarts without the option is a plain learner, and can be promoted.
 
         As a voter, it cannot become a replica again.
@@ -100,7 +100,7 @@ class ReplicaTests(WiredCase):
         _, replica = self.with_replica(1)
         self.failureResultOf(self.restart(replica, replica="false", name="m@replica"), BootstrapError)
 
-    def test_promoted_by_a_leader_that_knows_no_replicas(self) -> None:
+    def test_replica_promoted_by_mistake_still_starts(self) -> None:
         """A replica promoted by a leader that knows no replicas still starts: the cluster has no quorum without it."""
         leader, replica = self.with_replica(1)
         change = ConfChange(type=ConfChangeAddNode, node_id=REPLICA, context=promotion(REPLICA))
@@ -128,7 +128,7 @@ class ReplicaTests(WiredCase):
         self.assertEqual((read.error, leader.member.state.applier.store.revision), (None, put.revision))
         self.assertTrue(leader.read().done)  # at once again
 
-    def test_cut_off(self) -> None:
+    def test_isolated_replica_confirms_no_read(self) -> None:
         """An isolated replica knows that it has no leader and confirms no read, while the others continue.
 
         Later it catches up.

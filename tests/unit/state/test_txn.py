@@ -445,7 +445,7 @@ class SliceTests(SynchronousTestCase):
             self.world.send(PutRequest(key=b"%d" % number, value=b"v", lease=0 if number % 2 else 7))
         self.store, self.lessor, self.executor = self.world.store, self.world.lessor, self.world.executor
 
-    def test_keys_of_a_lease(self) -> None:
+    def test_keys_of_a_lease_are_deleted_at_one_revision(self) -> None:
         """The keys of a lease are deleted in their order, at one revision, which only the last step creates."""
         self.world.flush()
         steps = self.executor.delete_keys(self.lessor.get(7).keys)
@@ -482,7 +482,7 @@ class SliceTests(SynchronousTestCase):
         _, body = answered(self.executor.read_txn(request), self.store, self.world.backend)
         self.assertTrue(TxnResponse.FromString(body).succeeded)
 
-    def test_the_ranges_that_a_transaction_reads(self) -> None:
+    def test_ranges_read_include_compares_and_both_branches(self) -> None:
         """The ranges that a transaction reads include compares, both branches and inner transactions, but no writes."""
         inner = TxnRequest(compare=[Compare(key=b"1", range_end=b"2")], success=[get(b"3")], failure=[get(b"4")])
         ranges = ranges_read(txn(put(b"0"), RequestOp(request_txn=inner)))
@@ -503,7 +503,7 @@ class SliceTests(SynchronousTestCase):
         ):
             self.assertFalse(self.executor.is_quick([small, *others]))
 
-    def test_a_large_value(self) -> None:
+    def test_a_large_value_is_copied_only_for_the_response(self) -> None:
         """A large value is not copied until the steps of the response run, and is that of the request's revision."""
         self.store.index.limit_bytes = 1 << 20
         self.world.send(PutRequest(key=b"0", value=bytes(SMALL_BYTES)))

@@ -44,7 +44,7 @@ class CapabilitiesTests(SynchronousTestCase):
         self.assertIn("scan_faster", str(self.assertRaises(TypeError, declared_in, Method)))
         self.assertIn("is_fast", str(self.assertRaises(TypeError, declared_in, Attribute)))
 
-    def test_plugin_that_inherits_from_a_protocol(self) -> None:
+    def test_inherited_defaults_do_not_count_as_capabilities(self) -> None:
         """A plugin that inherits from a protocol gets the defaults, and does not count as having those methods."""
 
         class Plugin(MemoryBackend, SizedBackend):

@@ -320,7 +320,7 @@ class NameTests(DNSCase):
             (soa,) = response.authority
             self.assertEqual((response.rCode, response.answers, str(soa.name)), (code, [], "service.internal"), name)
 
-    def test_sick_instance(self) -> None:
+    def test_failing_instance_keeps_only_its_own_name(self) -> None:
         """A failing instance keeps only its own name, and only while its service has a passing instance."""
         self.sicken(self.primary)
         self.assertEqual((self.addresses(DB), self.ask(f"primary.{DB}").rCode), (["10.0.1.2"], dns.ENAME))
@@ -349,7 +349,7 @@ class HostNameTests(DNSCase):
         self.add(Instance("db", "a.example:5432"))
         self.cluster.pump()
 
-    def test_one_name(self) -> None:
+    def test_single_host_name_gets_a_cname(self) -> None:
         """A single host name gets a CNAME, followed by the addresses of its target, also as SRV's additional record."""
         for kind, address in ((dns.A, "10.1.0.1"), (dns.AAAA, "fd00::a")):
             records = [(str(each.name), shown(each)) for each in self.ask(DB, kind).answers]
@@ -361,7 +361,7 @@ class HostNameTests(DNSCase):
         self.assertEqual([(str(each.name), shown(each)) for each in additional], [("a.example", "10.1.0.1")])
         self.assertEqual(self.looked_up, ["a.example"])
 
-    def test_several_hosts(self) -> None:
+    def test_several_hosts_get_addresses(self) -> None:
         """Several hosts get addresses and no CNAME, as does a name without a dot.
 
         If no host has an address, one of them is the CNAME.
@@ -373,7 +373,7 @@ class HostNameTests(DNSCase):
         self.assertEqual(self.addresses("cache.service.internal"), ["10.1.0.3"])
         self.assertIn(self.addresses("far.service.internal"), (["x.example"], ["y.example"]))
 
-    def test_names_in_the_domain(self) -> None:
+    def test_names_in_the_domain_are_resolved_in_the_catalog(self) -> None:
         """Host names in the agent's own domain are followed in the catalog, through its changes.
 
         A loop adds nothing.
@@ -407,7 +407,7 @@ class HostNameTests(DNSCase):
         self.assertEqual([shown(each) for each in parsed(*first).answers], ["a.example", "10.1.0.1"])
         self.assertEqual((len(second), self.looked_up), (1, ["a.example"]))
 
-    def test_hung_resolver(self) -> None:
+    def test_hung_resolver_delays_only_the_first_queries(self) -> None:
         """A hung resolver delays only the first queries, and the number of running look-ups is limited."""
         names = [f"h{number}.example" for number in range(2 * hosts.MAX_LOOK_UPS)]
         self.hung = {name: Deferred() for name in names}

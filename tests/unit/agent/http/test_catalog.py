@@ -50,7 +50,7 @@ class SlowClientTests(ServedCatalogCase):
                 transport.producer.resumeProducing()
             self.assertTrue(json.loads(transport.value().partition(b"\r\n\r\n")[-1]))
 
-    def test_pipelined_requests(self) -> None:
+    def test_pipelined_requests_wait_for_the_client(self) -> None:
         """Pipelined requests are not answered faster than the client reads. A client that reads nothing is dropped."""
         transport = self.send("/health", "/v1/catalog/services", "/health")
         self.assertEqual(transport.value().count(b" 200 OK"), 1)
@@ -96,7 +96,7 @@ class HTTPTests(ServedCatalogCase):
         unread = CatalogSite(Catalog(self.channel()), self.cluster.reactor)
         self.assertEqual(self.received(self.send("/prometheus", site=unread)), 503)
 
-    def test_long_poll(self) -> None:
+    def test_long_poll_ends_with_a_change_or_its_timeout(self) -> None:
         """A long poll ends with a real change of its service or after its time, and at once if its index is old."""
         before = self.get("/services/web")
         short, long = (self.send(f"/services/web?index={before['index']}&wait={each}") for each in ("1s", "1m"))
@@ -110,7 +110,7 @@ class HTTPTests(ServedCatalogCase):
         self.assertEqual(len(self.received(long)["instances"]), 3)
         self.assertEqual(self.get(f"/services/web?index={before['index']}"), self.received(long))
 
-    def test_long_poll_for_an_emptied_service(self) -> None:
+    def test_long_poll_ends_when_the_last_instance_goes(self) -> None:
         """A long poll ends when the last instance goes. A poll with the new index waits for the next instance."""
         self.add(DB)
         waiting = self.send(f"/services/db?index={self.get('/services/db')['index']}")
@@ -144,7 +144,7 @@ class HTTPTests(ServedCatalogCase):
         self.put("services/web/old", "10.0.0.5:8080")
         self.assertEqual((self.get("/services"), len(self.get("/prometheus"))), ({"web": 4}, 3))
 
-    def test_sick_instances(self) -> None:
+    def test_unhealthy_instances_are_listed_only_on_request(self) -> None:
         """Unhealthy instances are listed only if the request asks for them, and then with the reason."""
         self.sicken(DB, "<b>\ud800")
         disabled = Instance("web", "10.0.0.9:80")

@@ -76,7 +76,7 @@ class ListTests(ConsulCase):
         self.change()
         self.assertEqual([status for status, _ in self.checks(A.host) + self.checks(B.host)], ["critical", "passing"])
 
-    def test_output_that_is_not_unicode(self) -> None:
+    def test_output_that_is_not_unicode_breaks_no_list(self) -> None:
         """An instance whose check output is not valid Unicode cannot make the lists fail."""
         self.change(registered(A, CheckResult("\ud800", False, "a\udcffb"), maintenance="\ud800"))
         self.assertEqual(self.checks(A.host), [("critical", "?"), ("critical", "a?b")])
@@ -155,7 +155,7 @@ class ListTests(ConsulCase):
         self.assertApproximates(int(response.fields["x-consul-lastcontact"]), 60_000, 2000)
         self.assertApproximates(int(response.fields["age"]), 60, 2)
 
-    def test_age_after_a_quiet_time(self) -> None:
+    def test_age_counts_from_the_start_of_the_outage(self) -> None:
         """The age of a stale response counts from the start of the outage, not from the last request."""
         self.cluster.advance(40)
         self.cluster.stop(1)
@@ -239,7 +239,7 @@ class BlockingTests(ConsulCase):
             self.assertTrue(0 == counts[0] < counts[1] < counts[2] == 40, (text, counts))
             self.assertEqual(self.received(clients[0]).index, index)
 
-    def test_index_of_another_process(self) -> None:
+    def test_index_of_another_process_is_answered_at_once(self) -> None:
         """A query with the index of another process is answered at once.
 
         That holds whether the index is lower or higher, or was reached with as many changes.

@@ -101,7 +101,7 @@ class OutputTests(_Case):
         self.write()
         self.assertEqual(rules_of(self.path), before)
 
-    def test_nor_can_the_file_be_written(self) -> None:
+    def test_file_is_replaced_if_it_cannot_be_overwritten(self) -> None:
         """A file whose ACL cannot be copied, and that cannot be overwritten either, is replaced.
 
         The new file gives nobody more access, and the replacement is reported.

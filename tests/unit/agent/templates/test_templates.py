@@ -128,7 +128,7 @@ class TemplateTests(_Case):
             for arguments in ("'web|passing'", "'v2.web'", "'web@dc1'", "'web/'", "'web '", "none", "'web', ['v2']"):
                 self.assertRaises(CommandError, self.render, f"{first}{{{{ service({arguments}) }}}}")
 
-    def test_meta_and_weight(self) -> None:
+    def test_instances_have_meta_and_weight(self) -> None:
         """``meta`` and ``weight`` are attributes of an instance, and fields of its JSON."""
         self.keys[b"services/db/1"] = Instance("db", "a:1", meta={"zone": "b"}, weight=3).encoded()
         self.assertEqual(self.render("{% set db = service('db')[0] %}{{ db.meta.zone }} {{ db.weight }}"), "b 3")
@@ -239,7 +239,7 @@ class IncludeTests(_Case):
             self.write("part", part)
             self.assertEqual(self.render("{% set n = 1 %}\r\n  {% include 'part' %}\r\nb"), f"{expected}b")
 
-    def test_block_on_lines_of_its_own(self) -> None:
+    def test_block_on_lines_of_its_own_gives_whole_lines(self) -> None:
         """A block on lines of its own gives whole lines, however the extending template writes it."""
         for block in ("{% block b %}{% endblock %}", "{%block b%}\nold\n{%endblock%}"):
             self.write("base", f"a\n{block}\nc\n")

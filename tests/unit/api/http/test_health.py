@@ -20,7 +20,7 @@ class MemberHealthTests(SynchronousTestCase):
         self.addCleanup(self.member.stop)
         self.facts = MemberHealth(self.member.member)
 
-    def test_serving(self) -> None:
+    def test_checks_succeed_while_serving(self) -> None:
         """The linearizable and the serializable check succeed on a member that serves."""
         check = self.facts.linearizable_check()
         self.member.turn()
@@ -37,7 +37,7 @@ class MemberHealthTests(SynchronousTestCase):
         self.successResultOf(self.facts.serializable_check())
         self.assertFalse(self.facts.has_leader)
 
-    def test_stopped(self) -> None:
+    def test_checks_fail_after_the_stop(self) -> None:
         """The linearizable and the serializable check fail on a stopped member."""
         self.successResultOf(Deferred.fromCoroutine(self.member.member.stop()))
         self.failureResultOf(self.facts.linearizable_check(), StoppedError)

@@ -61,7 +61,7 @@ class UserTests(RestCase):
             last = self.member.audited[-1]
             self.assertEqual((last["user"], last["result"]), ("ann", "PERMISSION_DENIED"))
 
-    def test_wrong_credentials(self) -> None:
+    def test_wrong_credentials_are_refused_despite_a_certificate(self) -> None:
         """A request with wrong credentials is refused, even if it comes with a valid certificate."""
         self.assertEqual(set(self.statuses("own")), {401})
         wrong = ("Authorization: Bearer x", "Authorization: Basic !", "Authorization: Basic /zr/")
@@ -93,7 +93,7 @@ class UserTests(RestCase):
         self.member.begin("RoleAdd", pb.AuthRoleAddRequest(name="new"), "root")
         self.assertEqual(self.put("/kv/own/a", b"", ANN).status, 200)
 
-    def test_revocations(self) -> None:
+    def test_revocations_end_polls_and_streams(self) -> None:
         """Revocations end the user's polls and streams before the next change, but not another user's equal poll."""
         for name, request, status in (
             ("UserChangePassword", pb.AuthUserChangePasswordRequest(name="ann", password="new"), 401),
@@ -140,7 +140,7 @@ class ExpiredTokenTests(RestCase):
         self.assertEqual(self.get("/kv/own/a", bearer).status, 401)
         return poll, stream
 
-    def test_change(self) -> None:
+    def test_poll_and_stream_outlive_their_token(self) -> None:
         """A poll and a stream whose token has expired get the next change, also after a change of other users."""
         poll, stream = self.begin()
         self.member.answer("RoleAdd", pb.AuthRoleAddRequest(name="new"), "root")
@@ -185,7 +185,7 @@ class OriginTests(RestCase):
         for headers in (("Origin: http://x",), ("Sec-Fetch-Site: none",), ("Sec-Fetch-Site: same-origin", "Origin: a")):
             self.assertEqual(self.get("/kv/", *headers).status, 200)
 
-    def test_named_origin(self) -> None:
+    def test_named_origin_may_send_credentials(self) -> None:
         """A named origin may send credentials, and read each header field and each error.
 
         Browsers leave out the default port.

@@ -89,7 +89,7 @@ class DirectoryTests(RestCase):
         self.assertEqual(names(self.get("/kv/")), ["a/", "b/", "c/"])
         self.assertLess(len(looked_at), 10)
 
-    def test_tag(self) -> None:
+    def test_tag_changes_only_with_keys_below(self) -> None:
         """A directory's entity tag changes with each key below the directory, and with no other key."""
         self.write("a/1", "a/2", "a/b/1")
         tags = [self.get("/kv/a/?limit=1").etag]

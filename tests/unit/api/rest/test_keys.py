@@ -157,7 +157,7 @@ class ConditionTests(RestCase):
         self.assert_problem(lost, 412, "precondition-failed")
         self.assertEqual((won.status, lost.etag), (200, won.etag))
 
-    def test_large_value_that_loses(self) -> None:
+    def test_large_put_with_a_failed_condition_keeps_its_connection(self) -> None:
         """A large PUT whose condition fails is answered at once, and keeps its connection."""
         lost = self.put("/kv/a", bytes(100_000), "If-Match: *")
         self.assertEqual((lost.status, lost.headers.get("connection")), (412, None))
@@ -243,7 +243,7 @@ class RefusalTests(RestCase):
         self.pass_time(10)
         self.assert_problem(connection.response(), 503, "outcome-unknown")
 
-    def test_client_disconnects(self) -> None:
+    def test_change_is_made_although_the_client_disconnects(self) -> None:
         """The change of a client that disconnects is still made and audited."""
         connection = self.connect("ann")
         connection.begin("PUT", "/kv/a?ttl=9", body=b"1")

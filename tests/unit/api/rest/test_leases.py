@@ -9,7 +9,7 @@ CREATE = "If-None-Match: *"
 
 
 class TTLTests(RestCase):
-    def test_heartbeat(self) -> None:
+    def test_heartbeat_writes_nothing_to_the_log(self) -> None:
         """A heartbeat keeps the key alive with one lease, and writes nothing to the log."""
         first = self.put("/kv/a?ttl=5s", b"1")
         entries = self.member.node.log.last_index
@@ -23,12 +23,12 @@ class TTLTests(RestCase):
         self.assertEqual((self.get("/kv/a").status, len(self.member.lessor)), (404, 0))
         self.assertEqual(self.put("/kv/a?ttl=5s", b"1").status, 201)
 
-    def test_short_ttl(self) -> None:
+    def test_short_ttl_is_raised_to_the_minimum(self) -> None:
         """A TTL that is too short is raised to the minimum, and its heartbeat is still recognised."""
         first, again = self.put("/kv/a?ttl=100ms"), self.put("/kv/a?ttl=100ms")
         self.assertEqual((first.headers["kv-ttl"], again.etag), (str(self.member.lessor.min_ttl_s), first.etag))
 
-    def test_new_value(self) -> None:
+    def test_new_value_renews_the_same_lease(self) -> None:
         """Writing a new value with the same TTL renews the same lease."""
         lease = self.put("/kv/a?ttl=5", b"1").headers["kv-lease"]
         self.pass_time(4)
@@ -60,7 +60,7 @@ class TTLTests(RestCase):
             self.assertEqual(self.get(f"/kv/{key}").status, 200)
         self.assertEqual(len(self.member.lessor), 2)
 
-    def test_lease_of_another_client(self) -> None:
+    def test_lease_of_another_client_is_left_alone(self) -> None:
         """The lease of another client is neither renewed nor revoked."""
         self.member.answer("LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=5))
         self.pass_time(3)

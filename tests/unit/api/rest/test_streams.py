@@ -69,7 +69,7 @@ class StreamTests(RestCase):
         self.assertEqual((late.has_ended, self.member.hub.streams), (True, 0))
         self.assertEqual(late.send("GET", "/kv/a").status, 200)
 
-    def test_quiet_stream(self) -> None:
+    def test_quiet_stream_gets_heartbeats(self) -> None:
         """A stream without changes gets heartbeats, whose ID keeps up with the store's revision."""
         quiet = self.stream("/kv/a")
         quiet.events()

@@ -15,7 +15,7 @@ class TransactionTests(RestCase):
         body = {name.rstrip("_"): value for name, value in members.items()}
         return self.http("POST", "/txn", body=json.dumps(body).encode())
 
-    def test_operations(self) -> None:
+    def test_operations_run_in_order_at_one_revision(self) -> None:
         """The operations of a transaction run in order, at one revision."""
         self.put("/kv/d/1")
         self.put("/kv/d/2")

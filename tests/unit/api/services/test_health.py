@@ -40,7 +40,7 @@ class HealthServiceTests(SynchronousTestCase):
         self.assertTrue(call.done)
         self.assertEqual(self.status(call), HealthCheckResponse.SERVING)
 
-    def test_a_member_that_is_stuck(self) -> None:
+    def test_a_stuck_member_is_not_serving(self) -> None:
         """A stuck member is NOT_SERVING. A watch gets each change once, until its client leaves."""
         watch = self.call("Watch", "")
         for is_serving in (True, False, False, True, False):

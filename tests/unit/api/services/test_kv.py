@@ -73,7 +73,7 @@ class DeepRequestTests(SynchronousTestCase):
         self.member.turn()
         self.assertEqual(self.member.node.log.last_index, last_index, name)
 
-    def test_unknown_fields(self) -> None:
+    def test_deeply_nested_unknown_fields_are_refused(self) -> None:
         """Deeply nested unknown fields are refused, because an entry that cannot be decoded stops all members."""
         unknown = b"\x9b\x06" * 100 + b"\x9c\x06" * 100  # groups with the field number 99
         for name, request in (
@@ -85,7 +85,7 @@ class DeepRequestTests(SynchronousTestCase):
         ):
             self.check_refused(name, request.SerializeToString() + unknown)
 
-    def test_transactions(self) -> None:
+    def test_deeply_nested_transactions_are_refused(self) -> None:
         """Deeply nested transactions are refused.
 
         A transaction that reads an old revision is proposed inside another one, so it has one more level.
@@ -120,7 +120,7 @@ class UserTxnTests(SynchronousTestCase):
         get = pb.RequestOp(request_range=pb.RangeRequest(key=b"b"))
         return self.member.call("Txn", pb.TxnRequest(success=[put, get]), "ann")
 
-    def test_forbidden(self) -> None:
+    def test_forbidden_transaction_is_never_proposed(self) -> None:
         """A forbidden transaction is refused once the member knows that its permissions are current.
 
         It is never in the log.

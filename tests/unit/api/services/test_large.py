@@ -102,7 +102,7 @@ class WorkTests(LargeCase):
             small, large = (self.most_lines(keys, name, request) for keys in (100, 1_100))
             self.assertLess(large - small, 1_000, request)
 
-    def test_a_write_that_reads_an_old_revision(self):
+    def test_response_of_a_wrapped_write_is_not_decoded(self):
         """A write that reads an old revision is proposed inside another transaction.
 
         Its response is neither joined nor decoded to unwrap it.

@@ -128,7 +128,7 @@ class LookupTests(SynchronousTestCase):
         self.count_calls()
         self.assertEqual([type(call.error) for call in calls], [type(None), CompactedError, type(None)])
 
-    def test_clients_that_leave(self) -> None:
+    def test_queries_of_clients_that_leave_are_dropped(self) -> None:
         """The waiting queries of clients that leave are dropped, and the other reads are answered."""
         self.patch(reader, "SHARED_QUERIES", 1)
         *leaving, staying = [self.read(each) for each in self.revisions]

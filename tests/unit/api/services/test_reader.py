@@ -112,7 +112,7 @@ class WaitingTests(ReaderCase):
         self.assertEqual([call.sent for call in self.calls], [[]] * len(READS))
         self.assertLessEqual({type(call.error) for call in self.calls}, {PermissionDeniedError, UserEmptyError})
 
-    def test_a_change_of_another_user(self) -> None:
+    def test_a_change_of_another_user_fails_no_read(self) -> None:
         """A change of another user does not make the waiting reads fail."""
         self.start()
         self.add_ann()
@@ -317,7 +317,7 @@ class TransportTests(ReaderCase):
         self.assertEqual({each.reset for each in responses}, {None, ErrorCode.REFUSED_STREAM})
         self.assertEqual(min(client.server.flow.unsent_bytes for client in clients), 0)
 
-    def test_many_reads_of_both_sizes(self) -> None:
+    def test_many_reads_wait_instead_of_closing_the_connection(self) -> None:
         """Small and large reads wait for their client before the connection would be closed for unread responses."""
         self.patch(readmemory, "SMALL_READ_BYTES", 30_000)
         self.patch(readmemory, "CONNECTION_BYTES", 1_000_000)

@@ -101,7 +101,7 @@ class WatchServiceTests(SynchronousTestCase):
         call.on_cancel()
         self.assertEqual((self.world.hub.streams, self.world.hub.watchers), (0, 0))
 
-    def test_a_revision_that_no_message_can_hold(self) -> None:
+    def test_a_revision_that_no_message_can_hold_ends_the_call(self) -> None:
         """A revision too large for a message ends the call, instead of being left out or stopping the member."""
         self.patch(outbox, "MAX_RESPONSE_BYTES", 100_000)
         call = self.call()

@@ -86,7 +86,7 @@ class RevocationTests(KeysCase):
             self.assertEqual([(each.pieces, each.ended) for each in (stream, behind, poll)], [([], True)] * 3)
             self.assertEqual((quorum.answers[0].status, self.store.hub.count), (401, 0))
 
-    def test_a_write_that_is_applied_afterwards(self) -> None:
+    def test_a_write_applied_after_a_revocation_reveals_nothing(self) -> None:
         """A write that is applied after a revocation takes effect.
 
         Its response does not show what was written after the revocation.
@@ -110,7 +110,7 @@ class RevocationTests(KeysCase):
                 self.assertEqual(answer.status, status)
                 self.assertNotIn(b"secret", answer.body)
 
-    def test_a_write_that_is_still_allowed(self) -> None:
+    def test_an_allowed_write_returns_the_previous_value(self) -> None:
         """The response to a write that is still allowed has the previous value, whatever else has changed."""
         self.put("/2/enabled", "true")
         self.member.peers.silent = True

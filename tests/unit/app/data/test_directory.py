@@ -131,7 +131,7 @@ class ForeignDataTests(_Case):
         (self.path / "member").symlink_to(self.path.parent / "0")
         self.start_twice()
 
-    def test_our_database_anywhere(self) -> None:
+    def test_sqlite_file_is_not_taken_for_foreign_data(self) -> None:
         """An SQLite file is not taken for another program's database, even if it has the same path."""
         for name in ("member/snap/db", "snap/db", "raft/raft.db", "data.mdb"):
             self.put(name, b"SQLite format 3\0" + bytes(84))

@@ -38,7 +38,7 @@ class KeyPreloaderTests(SynchronousTestCase):
         preloader.start()
         return preloader
 
-    def test_updates(self) -> None:
+    def test_reads_until_complete_and_then_at_intervals(self) -> None:
         """The preloader reads without a pause until it has everything, and then at intervals, also after errors."""
         replica = ScriptedReplica(False, False, True, ReplicaError("away"), False, True)
         self.start(replica, InlineWorker())

@@ -264,7 +264,7 @@ class ThirdPartyTests(SynchronousTestCase):
         self.assertEqual(former_storage(self.site, "other:elsewhere;secret"), "other:place")
         self.assertTrue(keeps_data("other:Place;secret"))
 
-    def test_default_rules_for_urls(self) -> None:
+    def test_default_rules_for_urls_apply_without_a_plugin_method(self) -> None:
         """The default rules for URLs apply to a plugin without its own, a broken plugin, and an unknown scheme."""
         self.install("other = other_storage:plugin\nbroken = no_such_module:plugin", other_storage=PLUGIN)
         for scheme in ("other", "broken", "unknown"):

@@ -56,7 +56,7 @@ class StandbyTests(SynchronousTestCase):
         self.successResultOf(self.begin(set()))
         self.assertEqual((self.waits, self.monitor.closed, self.clock.getDelayedCalls()), (0, True, []))
 
-    def test_other_process_ends(self) -> None:
+    def test_takes_over_when_the_other_process_ends(self) -> None:
         """A standby waits while the other process has its locks, and takes over at the first check without them."""
         waiting = self.begin(BOTH)
         self.check(BOTH, 1000)

@@ -40,6 +40,6 @@ class AdviceTests(SynchronousTestCase):
         """The options do not name all members, so the command has a placeholder."""
         self.assertIn("--initial-cluster=NAME1=PEER_URL1,", self.advice(1, 2, 3))
 
-    def test_single_member(self) -> None:
+    def test_single_member_needs_no_initial_cluster(self) -> None:
         """The command for a single member has no list of members."""
         self.assertNotIn("--initial-cluster", self.advice(1))

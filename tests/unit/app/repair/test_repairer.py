@@ -48,7 +48,7 @@ class PassingErrorTests(RepairCase):
         self.assertTrue(self.has_logged("tkv snapshot restore"))
         self.assertFalse((machines[0].config.data_dir / MARKER_NAME).exists())
 
-    def test_single_member(self) -> None:
+    def test_single_member_outlasts_temporary_errors(self) -> None:
         """A single member outlasts wrong bytes, an unreadable disk, and an outage that begins during the check."""
         machines = self.cluster(1, SHORT_LOG)
         self.outlast(machines, MALFORMED, 300)
@@ -200,7 +200,7 @@ class DamageTests(RepairCase):
         machine.service.startService()
         self.assert_whole()
 
-    def test_damaged_database_of_another_member(self) -> None:
+    def test_damaged_database_of_another_member_is_refused(self) -> None:
         """A corrupt database that belongs to another member is refused, and not replaced."""
         machine, other, _ = self.cluster(3, SHORT_LOG)
         self.stop(machine)

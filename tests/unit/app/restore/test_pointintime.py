@@ -27,7 +27,7 @@ class PointInTimeTests(BackedUpCase):
         self.data = Path(self.mktemp()).absolute()
         self.request = RestoreRequest(self.source, {"data-dir": str(self.data)})
 
-    def test_restore(self):
+    def test_restore_creates_a_member_silently(self):
         """``restore`` creates an encrypted member at the newest point in time, and prints nothing."""
         output = io.StringIO()
         for stream in ("stdout", "stderr"):
@@ -49,7 +49,7 @@ class PointInTimeTests(BackedUpCase):
         (self.data / "other").touch()
         self.assertRaises(DataDirectoryError, restore, self.request)
 
-    def test_verify(self):
+    def test_verify_loads_the_data_and_leaves_no_files(self):
         """``verify`` loads the data at the requested point in time, and leaves no files."""
         self.data.mkdir()
         self.patch(tempfile, "tempdir", str(self.data))

@@ -90,7 +90,7 @@ class SavedKeysTests(ShippingCase):
         self.assertEqual(self.values(target, b"a", is_prefix=False), {b"a": b"other"})
         self.assertEqual(list(self.values(target, b"")), [b"a", b"a/1", b"a/2"])
 
-    def test_history_of_a_snapshot(self):
+    def test_history_of_a_snapshot_has_earlier_states(self):
         """A snapshot's history provides the states in a gap, before the first snapshot, and if only a file is given."""
         snapshot = self.next_snapshot()
         shutil.rmtree(self.store / "changes")
@@ -120,7 +120,7 @@ class SavedKeysTests(ShippingCase):
             self.assertEqual(([row.value for row in late.rows], len(late.state.warnings)), ([b"z"], 1))
             self.assertFalse(self.read(self.targets[2][1], location=location).state.warnings)
 
-    def test_another_cluster(self):
+    def test_another_cluster_needs_its_series_named(self):
         """The backups of another cluster are read only if their series is named."""
         target = self.targets[0][1]
         (choice,) = self.assertRaises(AmbiguousError, self.read, target, other_cluster=7).candidates

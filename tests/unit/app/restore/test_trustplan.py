@@ -197,7 +197,7 @@ class EncryptedTests(RestoreCase):
         self.restored("--bump-revision=100", "--mark-compacted")
         self.assertIn("--bump-revision=600", self.said)
 
-    def test_series_that_was_restored_from_this_one(self) -> None:
+    def test_trust_of_a_later_series_counts(self) -> None:
         """The CA and the revocations of a series that was restored from this one count.
 
         Those of another cluster in the same location do not.
@@ -244,12 +244,12 @@ class EncryptedTests(RestoreCase):
         self.patch(DirectoryStore, "read", replace_and_read)
         self.assert_trusts(self.restored(), self.new)
 
-    def test_other_authority_in_the_data_directory(self) -> None:
+    def test_other_authority_in_the_data_directory_is_refused(self) -> None:
         """Another CA in the data directory is neither used nor overwritten: the restore is refused."""
         ensure_certificates(self.data / "pki")
         self.assertIn(str(self.data / "pki"), self.refusal())
 
-    def test_old_member_in_the_data_directory(self) -> None:
+    def test_old_member_in_the_data_directory_gets_new_keys(self) -> None:
         """The keys of an old member in the data directory are revoked.
 
         So the restored member creates new keys, with certificates for the same hosts.
@@ -265,7 +265,7 @@ class EncryptedTests(RestoreCase):
             x509.DNSName("kv.example"), peer.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         )
 
-    def test_several_members(self) -> None:
+    def test_several_members_get_equal_registries(self) -> None:
         """Members that are restored one by one get equal registries, also once their own series exists.
 
         With unequal registries, they are another cluster.
@@ -293,7 +293,7 @@ class EncryptedTests(RestoreCase):
         self.assert_trusts(register, self.new)
         self.assertIn(THIEF, register.revoked)
 
-    def test_records_without_a_record_of_the_authority(self) -> None:
+    def test_records_without_an_authority_raise_the_feature_level(self) -> None:
         """Certificate records raise the feature level even without a record of the CA, or nobody could revoke them."""
         self.snapshot.unlink()
         self.add_snapshot(SERIES)
@@ -301,7 +301,7 @@ class EncryptedTests(RestoreCase):
         self.restored()
         self.assertEqual(int(self.stored[FEATURE_LEVEL]), CERTIFICATE_REGISTRY)
 
-    def test_root_of_an_earlier_restore(self) -> None:
+    def test_root_of_an_earlier_restore_is_not_reused(self) -> None:
         """The root certificate of an earlier restore does not replace the new one.
 
         It is in the backups once its key has been deleted.
@@ -312,7 +312,7 @@ class EncryptedTests(RestoreCase):
         root = x509.load_pem_x509_certificate((self.data / "pki" / "root.crt").read_bytes())
         self.assertTrue(is_signed_by(root, self.old.certificate))
 
-    def test_several_members_from_a_file(self) -> None:
+    def test_members_restored_from_a_file_revoke_nothing(self) -> None:
         """Members that are restored from a file get the CA, but may also be given the old members' files afterwards."""
         register = self.restored(*SEVERAL, source=self.snapshot)
         self.assert_trusts(register, self.old)
@@ -324,7 +324,7 @@ class EncryptedTests(RestoreCase):
         self.restored()
         self.assert_trusts(self.restored(), self.new)
 
-    def test_start_command(self) -> None:
+    def test_start_command_has_the_needed_options(self) -> None:
         """The printed start command has the options that the member needs. The option for a mere copy is shown, too."""
         self.restored("--name=a", "--address=192.0.2.1")
         (line,) = [each for each in self.said.splitlines() if each.startswith("  twistedkv ")]
@@ -332,7 +332,7 @@ class EncryptedTests(RestoreCase):
         self.assertEqual(set(shlex.split(line)[1:]), {*expected, *self.keys})
         self.assertIn("--backup-dir= ", self.said)
 
-    def test_verify(self) -> None:
+    def test_verify_reports_data_and_authority(self) -> None:
         """``snapshot verify`` reports on the data and the CA, and leaves no file.
 
         It fails if the snapshot is corrupt.
@@ -400,7 +400,7 @@ class PlainTests(RestoreCase):
         self.assertIn("--ca", self.said)
         self.assertFalse((self.data / "pki").exists())
 
-    def test_given_authority(self) -> None:
+    def test_given_authority_must_be_the_current_one(self) -> None:
         """The CA given with --ca has to be the current one, with its key. Its revoked keys are added."""
         later = self.replace_authority()
         needed = id_of(self.new.certificate)[:8]
@@ -453,7 +453,7 @@ class PlainTests(RestoreCase):
         file.write_bytes(file.read_bytes().replace(b'"level": 3', b'"level": 2'))
         self.assertIn(f"{file} is damaged", self.refusal())
 
-    def test_certificates_made_by_hand(self) -> None:
+    def test_certificates_made_by_hand_include_revocations(self) -> None:
         """Certificates that are issued by hand come with the revoked keys of the directory that has the CA."""
         (self.member / "revoked").write_text(f"{THIEF}\n")
         issue_certificates(self.directory / "made", self.member)

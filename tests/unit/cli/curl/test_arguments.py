@@ -53,7 +53,7 @@ class ArgumentTests(SynchronousTestCase):
         (operation,) = _parse("/txn --url /health --url=/v3/kv/range -- '/kv/?rev=3&start=a%2Fb'")
         self.assertEqual(operation.paths, ["/txn", "/health", "/v3/kv/range", "/kv/?rev=3&start=a%2Fb"])
 
-    def test_dot_segments(self) -> None:
+    def test_dot_segments_are_escaped(self) -> None:
         """Dot segments are escaped, so that the path names the same key or directory and curl cannot remove them."""
         (operation,) = _parse("/kv/a/../b?rev=1 /kv/a/./ /kv/a.b/..c /v2/keys/../a")
         self.assertEqual(operation.paths, ["/kv/a%2F%2E%2E%2Fb?rev=1", "/kv/a%2F%2E/", "/kv/a.b/..c", "/v2/keys/../a"])

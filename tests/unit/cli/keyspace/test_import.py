@@ -35,7 +35,7 @@ class DifferenceTests(ImportCase):
     def said(self, toml: str, *flags: str) -> str:
         return self.run_command("import", self.file(toml, "app.toml"), *flags).stderr
 
-    def test_removed_item(self) -> None:
+    def test_removed_item_is_named_and_can_be_pruned(self) -> None:
         """An item that the file no longer has is named with and without a preview.
 
         --prune deletes the item in a way that can be reverted.
@@ -142,7 +142,7 @@ class ImportTests(ImportCase):
         self.tkv("import", file, "--live-leases", "--yes")
         self.assertEqual(self.data(), {"closed": ("noon", 7)})
 
-    def test_secrets(self) -> None:
+    def test_secrets_are_hidden_by_default(self) -> None:
         """Neither the old nor the new value of a secret is printed, unless that is asked for."""
         self.put("db/url", "postgres://app:hunter2@db/shop")
         file = self.file({"db/url": "none", "stripe_key": "hunter3", "theme": "dark"})
@@ -176,7 +176,7 @@ class ImportTests(ImportCase):
             self.tkv("revert", "--yes", *shlex.split(said.partition("tkv revert ")[2]))
             self.assertEqual(self.data(), before)
 
-    def test_taking_back_in_another_cluster(self) -> None:
+    def test_revert_command_names_the_same_cluster(self) -> None:
         """The printed command that reverts an import names the same cluster."""
         said = self.run_command("--endpoints=http://127.0.0.1:1", "import", self.file({"a": "1"}), "--yes").stderr
         self.assertIn("--endpoints=http://127.0.0.1:1", said)

@@ -36,7 +36,7 @@ class RevertTests(ChangeCase):
         self.assertEqual(self.data(), values)
         self.assertEqual(self.tkv("revert", "--prefix", "/a/", f"--to={past}"), "Nothing to revert.\n")
 
-    def test_dry_run(self) -> None:
+    def test_dry_run_changes_nothing(self) -> None:
         """--dry-run shows the changes, succeeds, and changes nothing, even with --yes."""
         past = self.put("k", "old")
         self.put("k", "new")
@@ -135,7 +135,7 @@ class RevertTests(ChangeCase):
         self.know_times({}, oldest)
         self.assertIn("--from-backup", self.refusal("revert", "a", "--to=2001-09-09T01:46:41Z").hint)
 
-    def test_snapshot_of_etcd(self) -> None:
+    def test_snapshot_of_etcd_is_read_by_revision(self) -> None:
         """A snapshot of etcd has revisions, but no times.
 
         However large the plan is, its values are not written to a file.

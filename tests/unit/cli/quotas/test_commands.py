@@ -72,7 +72,7 @@ class QuotaCommandTests(MemoryCommandCase):
         self.call(methods.ROLE_ADD, AuthRoleAddRequest(name="root"))
         self.call(methods.USER_GRANT_ROLE, AuthUserGrantRoleRequest(user="root", role="root"))
 
-    def test_quota_of_root(self):
+    def test_quota_of_root_gets_a_note(self):
         """Setting a quota for root prints one note, which says that root is exempt."""
         self.add_root()
         notes = self.tkv_json("quota", "set", "--user=root", "--writes=1")["notes"]

@@ -90,7 +90,7 @@ class ChangeTests(CatalogCase):
         self.register(1, reports=False)
         self.assertEqual((self.passing(), self.passing(MAX_HOLD_S + 0.1)), ([], [1]))
 
-    def test_index(self) -> None:
+    def test_index_grows_only_with_visible_changes(self) -> None:
         """A service's index grows with each visible change, even of a time or to no instances, and with no other."""
         self.follow()
         indexes = [self.catalog.index("web")]
@@ -191,7 +191,7 @@ class PermissionTests(CatalogCase):
         """Without the permission for the instances, the block does not begin, and nothing is left."""
         self.failureResultOf(self.begin(Catalog(self.channel()).__aenter__()), PermissionDeniedError)
 
-    def test_statuses(self) -> None:
+    def test_works_without_permission_for_statuses(self) -> None:
         """Without permission to read the statuses, the catalog works, says so once, and seldom asks again.
 
         It notices when the permission is granted, and when it is revoked.

@@ -35,7 +35,7 @@ class CachedHostTests(SynchronousTestCase):
             self.lookups[-1].callback(answer)
         return asked
 
-    def test_shared(self) -> None:
+    def test_checks_share_one_lookup(self) -> None:
         """One lookup serves all checks, until it is old or a check has failed."""
         self.assertEqual([self.successResultOf(each) for each in (self.ask(), self.ask(OLD), self.ask())], [OLD] * 3)
         self.assertEqual(len(self.lookups), 1)

@@ -94,7 +94,7 @@ class ReportTests(Case):
         self.assertEqual((key.lease, key.mod_revision), (report.lease, report.mod_revision))
         self.assertEqual([each.is_passing for each in self.report().checks], [True])
 
-    def test_several_checks(self) -> None:
+    def test_one_failing_check_takes_the_instance_out(self) -> None:
         """One failing check takes the instance out, and each check has a name of its own."""
         second = CheckedTarget()
         self.enter(self.kv.register(WEB, check=[self.checked.check, second.check]))
@@ -367,7 +367,7 @@ class PermissionTests(Case):
             request = pb.AuthRoleGrantPermissionRequest(name="app", perm=permission)
             self.member.answer("RoleGrantPermission", request, "root")
 
-    def test_no_permission(self) -> None:
+    def test_missing_permission_fails_at_the_start(self) -> None:
         """Registering fails at the start if the user may not register any service."""
         self.grant("service-status/")
         self.failureResultOf(self.begin(self.kv.register(WEB).__aenter__()), PermissionDeniedError)

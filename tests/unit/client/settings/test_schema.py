@@ -77,7 +77,7 @@ class SchemaTests(SynchronousTestCase):
     def problems(self, kind, values):
         return self.assertRaises(InvalidSettingsError, read, kind, values).problems
 
-    def test_valid_values(self):
+    def test_valid_values_are_accepted(self):
         """Dataclasses and pydantic models accept the same values, also with a byte order mark and a line break."""
         for annotation, text, expected in [
             (str, " a\nb ", " a\nb "),

@@ -44,7 +44,7 @@ class DeadServerTests(MemoryClusterCase):
         self.cluster.silent |= set(dead)
         return channel
 
-    def test_dead_from_the_start(self):
+    def test_first_write_succeeds_despite_dead_servers(self):
         """Even the first write succeeds, whether the dead servers drop packets or accept connections and hang."""
         kinds = (self.cluster.dropping, self.cluster.silent)
         for kind, count, timeout_s in product(kinds, (1, 2, 10), TIMEOUTS_S):
@@ -60,7 +60,7 @@ class DeadServerTests(MemoryClusterCase):
         self.failureResultOf(self.after(0.05, self.put(channel)))
         self.successResultOf(self.after(0.05, self.put(channel)))
 
-    def test_death_while_connected(self):
+    def test_dead_connections_fail_only_one_call(self):
         """When connected servers die, one call fails and names its server.
 
         No later call is sent on another dead connection.

@@ -46,7 +46,7 @@ class RecordedTests(SynchronousTestCase):
         encoder = MessageEncoder()
         self.assertEqual(b"".join(map(encoder.encode, got)), stream)
 
-    def test_split_anywhere(self) -> None:
+    def test_streams_can_be_split_anywhere(self) -> None:
         """Both streams can be decoded byte by byte."""
         for decoder, name in ((AppendDecoder(OURS, ETCD), "msgapp"), (MessageDecoder(), "message")):
             stream = recorded(name)

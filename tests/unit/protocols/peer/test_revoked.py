@@ -36,7 +36,7 @@ class RemovalTests(SynchronousTestCase):
         """A member of its cluster tells it."""
         self.assertTrue(self.is_told(self.ours))
 
-    def test_stranger(self) -> None:
+    def test_strangers_are_not_believed(self) -> None:
         """A member believes neither a server from another CA, nor a member of another cluster with the same CA."""
         self.assertFalse(self.is_told(ensure_certificates(self.mktemp(), ())))
         self.assertFalse(self.is_told(self.ours, CLUSTER + 1))

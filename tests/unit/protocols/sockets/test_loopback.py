@@ -35,7 +35,7 @@ class LoopbackTests(SynchronousTestCase):
         self.clock.advance(0)
         self.assertEqual((self.server.received, self.client.received), (b"abc", b"d"))
 
-    def test_close(self) -> None:
+    def test_close_reaches_both_protocols_once(self) -> None:
         """Both protocols learn of the end once, after the other one has received everything."""
         self.at_client.write(b"last words")
         self.at_client.loseConnection()

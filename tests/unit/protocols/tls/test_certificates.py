@@ -162,7 +162,7 @@ class RulesTests(SynchronousTestCase):
         self.assertFalse(self.talk(network))
         self.assertFalse(self.talks(crl_file=str(path)))
 
-    def test_versions_and_ciphers(self) -> None:
+    def test_both_sides_need_a_common_version_and_cipher(self) -> None:
         """Both sides need a TLS version, and for TLS 1.2 a cipher, in common."""
         only_12 = {"max_version": TLSVersion.TLSv1_2}
         self.assertTrue(self.talks(min_version=TLSVersion.TLSv1_3))
@@ -212,7 +212,7 @@ class RulesTests(SynchronousTestCase):
         network.run(0.2)
         self.assertEqual([len(message.context) for message in network.receivers[1].messages], [500_000])
 
-    def test_address_is_refused(self) -> None:
+    def test_refused_address_is_logged_by_both_members(self) -> None:
         """Both members log once that an address is refused.
 
         The refusing member says how to solve that, and the other one where to look.

@@ -242,7 +242,7 @@ class LimitTests(SynchronousTestCase):
         self.threads.release()
         self.assertEqual(self.passwords.waiting_bytes, 0)
 
-    def test_callers_that_gave_up(self) -> None:
+    def test_passwords_of_callers_that_gave_up_are_not_checked(self) -> None:
         """The passwords of callers that gave up are not checked, so the next caller does not wait for them."""
         checked: list[bytes] = []
         real = bcrypt.checkpw

@@ -67,14 +67,14 @@ class ArchiveTests(SynchronousTestCase):
         for wrong in ("", "0", "7d,", "1d,2d", "3m", "-1"):
             self.assertRaises(ValueError, BACKUP_KEEP.parse, wrong)
 
-    def test_a_file_that_cannot_be_deleted(self) -> None:
+    def test_a_file_that_cannot_be_deleted_is_reported(self) -> None:
         """A file that cannot be deleted is reported, and the other old backups are still deleted."""
         (self.path / f"twistedkv-20200101T000000Z-r7-a-c1-{SERIES}.db").mkdir()
         self.write(NOW_S)
         self.assertRaises(BackupError, self.write, NOW_S + 60, 1)
         self.assertEqual([each.taken_s for each in self.archive.backups()][1:], [NOW_S + 60])
 
-    def test_a_directory_that_cannot_be_synced(self) -> None:
+    def test_an_unsupported_directory_sync_is_no_error(self) -> None:
         """A directory that cannot be synced is normal for some file systems.
 
         After a real error, the old backup stays.

@@ -153,7 +153,7 @@ class AutoBackupTests(WiredCase):
                 task.stopService()
                 self.back_up(alone)
 
-    def test_one_member_with_a_wrong_clock(self) -> None:
+    def test_a_wrong_clock_adds_only_one_backup_per_interval(self) -> None:
         """A member with a wrong clock writes one more backup in each interval.
 
         The other members do not respond to each of these backups with another one.

@@ -34,7 +34,7 @@ class BacklogTests(SynchronousTestCase):
         with self.backlog.writing(segment_bytes, before) as batches:
             return [entry.index for batch in batches for entry in batch.entries]
 
-    def test_forgetting(self) -> None:
+    def test_forgetting_frees_memory(self) -> None:
         """Forgetting entries frees their memory, and may end within a batch."""
         self.add(2, entries=3)
         self.backlog.forget(4)
@@ -42,7 +42,7 @@ class BacklogTests(SynchronousTestCase):
         self.backlog.forget(6)
         self.assertEqual((bool(self.backlog), self.backlog.size_bytes, self.backlog.waiting_s(9)), (False, 0, 0))
 
-    def test_where_a_piece_ends(self) -> None:
+    def test_a_segment_ends_at_its_size_or_at_a_gap(self) -> None:
         """A segment ends after its size, where the backups continue, or at a gap in the entries."""
         self.add(7)
         self.last += 5
@@ -50,7 +50,7 @@ class BacklogTests(SynchronousTestCase):
         segments = [self.write(segment_bytes=2500), self.write(before=6), self.write(), self.write()]
         self.assertEqual(segments, [[1, 2, 3], [4, 5], [6, 7], [13]])
 
-    def test_a_failed_write(self) -> None:
+    def test_a_failed_write_keeps_its_entries(self) -> None:
         """The entries of a failed write stay in the backlog."""
         self.add(2)
         with contextlib.suppress(OSError), self.backlog.writing(LIMIT_BYTES, None):
@@ -67,14 +67,14 @@ class BacklogTests(SynchronousTestCase):
         self.add(1)
         self.assertEqual((self.indexes(), self.backlog.waiting_s(7.0)), (list(range(3, 12)), 6.0))
 
-    def test_a_batch_above_the_limit(self) -> None:
+    def test_the_end_of_an_oversized_batch_is_kept(self) -> None:
         """The end of a batch above the limit is kept, even if that is a single entry above the limit."""
         self.add(entries=100)
         self.assertEqual(self.indexes(), list(range(89, 101)))
         self.add(data_bytes=2 * LIMIT_BYTES)
         self.assertEqual(self.indexes(), [101])
 
-    def test_a_write_that_hangs(self) -> None:
+    def test_entries_of_a_hanging_write_count_towards_the_limit(self) -> None:
         """The entries of a write that hangs take memory, so later entries are dropped in their place."""
         self.add(4)
         with self.backlog.writing(LIMIT_BYTES, None):

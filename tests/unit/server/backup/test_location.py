@@ -43,14 +43,14 @@ class LocationTests(SynchronousTestCase):
         for url in ("s3://b", "s3://b/kv", "s3://b/etcd.db/", "s3://bucket.db"):
             self.assertEqual(self.meanings(url), ["", ""], url)
 
-    def test_a_prefix_that_ends_like_a_snapshot(self) -> None:
+    def test_a_prefix_with_backups_is_a_location(self) -> None:
         """A prefix that ends like the name of a snapshot is a location if it has backups."""
         for url in ("s3://b/etcd.db", "s3://b/a/etcd.gz"):
             self.add_backup(url)
             self.assertEqual(self.meanings(url), ["", ""], url)
             self.assertIs(locate(url, wants_store=False).store, self.store(url))
 
-    def test_an_object(self) -> None:
+    def test_an_object_is_a_single_snapshot(self) -> None:
         """An object is a single snapshot, also for a command that needs a location, which then refuses it."""
         self.store("s3://b/a").objects["etcd.db"] = b""
         self.assertEqual(self.meanings("s3://b/a/etcd.db"), ["etcd.db", "etcd.db"])

@@ -43,7 +43,7 @@ class ReleasedTests(SynchronousTestCase):
         found = restore_to(self.archive, target, backend, load_config({}, {}))
         return [row.value for row in backend.scan(0, last_of(MAX_MAIN), 100) if row.key == b"a"], found.is_vague
 
-    def test_moments(self) -> None:
+    def test_points_in_time_are_found(self) -> None:
         """Points in time are found by time, revision and index, and a time that is not exact is recognized."""
         self.assertEqual(self.restored(RestoreTarget()), (VALUES, False))
         self.assertEqual(self.restored(RestoreTarget(time_ms=BEGAN_MS + 13_000)), (VALUES[:1], False))

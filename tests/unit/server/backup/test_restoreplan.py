@@ -65,7 +65,7 @@ class TimeTests(ChoiceCase):
         self.piece(25, 27)
         self.assertEqual(self.index_at(26), 6)
 
-    def test_a_time_that_was_shown_twice(self) -> None:
+    def test_a_time_that_occurred_twice_offers_both_states(self) -> None:
         """For a time that the clock showed twice, both states are offered.
 
         Earlier and later times are not ambiguous.
@@ -100,7 +100,7 @@ class TimeTests(ChoiceCase):
         self.assertEqual(newest_snapshot(self.archive).name, newest)
         self.assertEqual(choose(self.archive, RestoreTarget()).time_ms, at(40).time_ms)
 
-    def test_members_that_differ_a_little(self) -> None:
+    def test_small_clock_differences_are_not_ambiguous(self) -> None:
         """Clocks that differ a little make no time ambiguous, nor does a change shipped late without an exact time."""
         self.snapshot(0)
         self.piece(10.4)
@@ -170,7 +170,7 @@ class SeriesTests(ChoiceCase):
         except AmbiguousError as error:
             return sorted(each.series for each in error.candidates)
 
-    def test_an_unrelated_series(self) -> None:
+    def test_an_unrelated_series_never_wins(self) -> None:
         """An unrelated series is never preferred for being later, or for having more changes."""
         self.snapshot(100, B)
         self.assertEqual([self.meant(each) for each in (RestoreTarget(), at(200), at(50))], [[A, B], [A, B], [A]])
@@ -188,14 +188,14 @@ class SeriesTests(ChoiceCase):
             [self.meant(each) for each in (at(15), at(50), at(150), RestoreTarget())], [[A], [A], [B], [C]]
         )
 
-    def test_a_restore_of_an_earlier_moment(self) -> None:
+    def test_a_restored_series_wins_once_it_is_used(self) -> None:
         """A series that was restored from an earlier moment takes the place of the original once it is used."""
         self.restore(B, A, 2, 100)
         self.assertEqual(self.meant(RestoreTarget()), [A, B])
         self.piece(110, series=B)
         self.assertEqual(self.meant(RestoreTarget()), [B])
 
-    def test_a_trial_beside_the_original(self) -> None:
+    def test_a_trial_restore_does_not_replace_the_original(self) -> None:
         """A trial restore does not take the place of a cluster that has continued, with or without changes."""
         self.restore(B, A, 3, 100)
         self.piece(300, series=B)

@@ -38,7 +38,7 @@ class WrongClockTests(SynchronousTestCase):
         span = recovery_windows(self.archive)[-1]
         self.assertTrue(span.snapshots and span.start.last <= first and span.end.last == self.last, span)
 
-    def test_one_start(self) -> None:
+    def test_one_start_with_a_wrong_clock_displaces_no_changes(self) -> None:
         """A backup taken with a wrong clock displaces no changes, and no more snapshots than any other backup."""
         for offset_s in OFFSETS_S:
             self.begin("4")
@@ -47,7 +47,7 @@ class WrongClockTests(SynchronousTestCase):
             self.back_up(4 * HOUR_S + offset_s)
             self.assert_restorable(2)
 
-    def test_one_member_for_a_day(self) -> None:
+    def test_a_wrong_clock_for_a_day_keeps_the_history(self) -> None:
         """The additional backups of a member with a wrong clock do not shorten the history, and are deleted in turn."""
         for offset_s in (-400 * DAY_S, 400 * DAY_S):
             self.begin("4,6h")

@@ -65,7 +65,7 @@ class BucketTests(SynchronousTestCase):
         os.environ["AWS_CA_BUNDLE"] = ""
         self.assertIn("CERTIFICATE_VERIFY_FAILED", str(self.assertRaises(BackupError, self.bucket.names)))
 
-    def test_keys_that_were_replaced(self) -> None:
+    def test_replaced_keys_are_read_again(self) -> None:
         """The access keys are read again after the server has refused the former ones."""
         self.refuse(400, b"ExpiredToken")
         self.assertRaises(BackupError, self.bucket.names)
@@ -73,7 +73,7 @@ class BucketTests(SynchronousTestCase):
         self.assertRaises(BackupError, self.bucket.names)
         self.assertIn("=second/", self.signature)
 
-    def test_keys_that_have_expired(self) -> None:
+    def test_expired_keys_are_a_backup_error(self) -> None:
         """Expired access keys raise BackupError, although boto3 has no class for that error."""
         os.environ.update(AWS_ACCESS_KEY_ID="a", AWS_SECRET_ACCESS_KEY="b", AWS_CREDENTIAL_EXPIRATION="2020-01-01T00Z")
         self.assertIn("expired", str(self.assertRaises(BackupError, self.bucket.names)))
@@ -95,7 +95,7 @@ class BucketTests(SynchronousTestCase):
         self.refuse(403, b"AccessDenied")
         self.assertIn("AccessDenied", str(self.assertRaises(BackupError, self.bucket.write, "new", [bytes(7 << 20)])))
 
-    def test_prefixes(self) -> None:
+    def test_ambiguous_prefixes_are_refused(self) -> None:
         """A prefix that a server may take for another prefix is refused."""
         for prefix in ("/kv", "a//b", "./kv", "a/../b"):
             self.assertRaises(BackupError, S3Store, f"s3://backups/{prefix}")

@@ -155,7 +155,7 @@ class ShippingTests(ShippingCase):
             self.store = store
             self.assertEqual(self.restored(), self.state())
 
-    def test_the_cluster_version(self) -> None:
+    def test_a_restore_uses_the_cluster_version(self) -> None:
         """A restore applies transactions that read a future revision according to the cluster version.
 
         That holds although snapshots hide the version from etcd.
@@ -209,7 +209,7 @@ class ShippingTests(ShippingCase):
         self.put(1, 12.0)
         self.assertEqual((self.restored(), len(self.spans())), (self.state(), 2))
 
-    def test_a_series_that_is_replaced_during_a_backup(self) -> None:
+    def test_a_series_replaced_during_a_backup_can_be_restored(self) -> None:
         """If the series is replaced during a backup, the new series' snapshot does not appear without its link.
 
         Such a replacement is usual at the first start.
@@ -268,7 +268,7 @@ class ShippingTests(ShippingCase):
         later = datetime.fromtimestamp(self.clock.seconds() + 3 * 3600, UTC)
         self.assertIn("3h before", self.restore("--at", later.isoformat()).output)
 
-    def test_an_entry_that_is_committed_after_a_restart(self) -> None:
+    def test_an_entry_is_not_restored_before_its_commit(self) -> None:
         """An entry that is committed after a restart is not restored for the time when only one member's log had it."""
         leader = self.started()
         self.put(1, 14.0)
@@ -326,7 +326,7 @@ class ShippingTests(ShippingCase):
         content = b"".join(gzip.decompress(each.read_bytes()) for each in self.segments())
         self.assertEqual((b"the-token" in content, b"like a login" in content), (False, True))
 
-    def test_snapshots_of_an_earlier_release(self) -> None:
+    def test_snapshots_without_a_base_displace_no_others(self) -> None:
         """Snapshots of an earlier release do not displace those from which changes can be restored.
 
         The earlier release's snapshots have no base.
@@ -405,7 +405,7 @@ class MemoryBackupStoreTests(WiredCase):
         for index in list(self.states)[::13]:
             self.assert_restores(index)
 
-    def test_a_write_that_hangs(self) -> None:
+    def test_a_hanging_write_leaves_a_gap_until_a_snapshot(self) -> None:
         """The entries of a write that hangs count towards the limit.
 
         When the write ends, they can be restored, and a snapshot ends the gap.

@@ -95,7 +95,7 @@ class TrustBackupTests(WiredCase):
         self.run_for(trust.RETRY_S + SOON_S)
         self.assertEqual(self.revoked(), {"thief"})
 
-    def test_file_that_was_deleted(self) -> None:
+    def test_deleted_file_is_written_again(self) -> None:
         """A file that was deleted from the location is written again."""
         self.patch(trust, "RECHECK_S", SOON_S)
         self.store.objects.clear()
@@ -110,7 +110,7 @@ class TrustBackupTests(WiredCase):
         self.successResultOf(stopped)
         self.assertEqual(self.revoked(), {"thief"})
 
-    def test_files_of_removed_members(self) -> None:
+    def test_files_of_removed_members_are_deleted(self) -> None:
         """The files of removed members are deleted, unless they are newer."""
         earlier, later = TrustFile(1, 0xDEAD, SERIES), TrustFile(10**6, 0xDEAD, SERIES)
         for file in (earlier, later):

@@ -268,7 +268,7 @@ class ExistingClusterTests(_Case):
         self.assertEqual(self.network.dials, [2])
         self.assert_quiet()
 
-    def test_tls(self) -> None:
+    def test_joining_works_over_tls(self) -> None:
         """Joining works over TLS, and answers from a member with a disallowed certificate name are ignored."""
         made = ensure_certificates(self.mktemp())
         config = TLSConfig(str(made.peer.certificate), str(made.peer.key), str(made.ca.certificate), True)

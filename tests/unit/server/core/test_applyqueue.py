@@ -251,7 +251,7 @@ class ApplyQueueTests(SynchronousTestCase):
             self.assertIsNotNone(answer.message)
             self.assertEqual(self.store.batch.rows[-1].key, key)
 
-    def test_a_decoded_v2_set(self) -> None:
+    def test_a_decoded_v2_set_is_applied_like_any_other(self) -> None:
         """A v2 set that is already decoded is applied, counted and answered like one that must be decoded first."""
         for decoded in (None, ValueSet("/1/k", "decoded")):
             data = encode_entry(7, Request(Method="PUT", Path=b"/1/k", Val=b"v").SerializeToString())

@@ -27,7 +27,7 @@ class WithoutLeaderTests(RaftDriverCase):
         self.assertEqual([(each.sender, each.to) for each in sent], [(ME, LEADER)] * len(sent))
         return [entry.data for message in sent for entry in message.entries]
 
-    def test_they_follow_the_leadership(self) -> None:
+    def test_proposals_go_to_the_next_leader(self) -> None:
         """The proposals go to the next leader in the order of their arrival, even those that it has sent itself."""
         self.forward(b"a")
         self.forward(b"b", sender=LEADER)
@@ -37,7 +37,7 @@ class WithoutLeaderTests(RaftDriverCase):
         self.assertEqual(self.passed_on(), [b"a", b"b", b"c"])
         self.assertEqual(self.passed_on(), [])
 
-    def test_they_do_not_wait_for_the_disk(self) -> None:
+    def test_proposals_do_not_wait_for_the_disk(self) -> None:
         """The proposals are passed on while the member's vote is still being written."""
         self.station.slow_disk()
         self.forward(b"a")
@@ -46,7 +46,7 @@ class WithoutLeaderTests(RaftDriverCase):
         self.hear(MessageType.HEARTBEAT)
         self.assertEqual(self.passed_on(), [b"a"])
 
-    def test_old_ones_are_dropped(self) -> None:
+    def test_old_proposals_are_dropped(self) -> None:
         """Proposals are dropped after two election timeouts, even if the process is suspended and misses its ticks."""
         self.forward(b"too old")
         self.clock.advance(0.2)
@@ -55,7 +55,7 @@ class WithoutLeaderTests(RaftDriverCase):
         self.hear(MessageType.HEARTBEAT)
         self.assertEqual(self.passed_on(), [b"in time"])
 
-    def test_nobody_leads_for_long(self) -> None:
+    def test_proposals_are_freed_if_nobody_leads(self) -> None:
         """If nobody leads for a long time, the proposals' memory is freed although nothing else happens."""
         self.forward(b"a")
         self.clock.pump([0.1] * 22)
@@ -71,7 +71,7 @@ class WithoutLeaderTests(RaftDriverCase):
         self.hear(MessageType.HEARTBEAT)
         self.assertEqual(self.passed_on(), [b"abc", b"gh"])
 
-    def test_a_membership_change(self) -> None:
+    def test_a_membership_change_waits_for_the_first_commit(self) -> None:
         """A membership change waits until the leader's first entry is committed, because it would be ignored.
 
         Other proposals do not wait.

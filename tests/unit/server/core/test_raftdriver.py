@@ -315,7 +315,7 @@ class AloneTests(RaftDriverCase):
         self.assertEqual(len(self.flushLoggedErrors()), 1)
         self.assertEqual(len(self.station.failures), 1)
 
-    def test_a_failing_log_on_its_thread(self) -> None:
+    def test_a_failing_log_on_its_thread_stops_the_member(self) -> None:
         """A log that can no longer be written also stops the member if the log's own thread writes it."""
         worker = self.station.slow_disk()
         self.station.disk.broken = True

@@ -59,7 +59,7 @@ class ReadMemoryTests(SynchronousTestCase):
         self.pool.release(reads[0])
         self.assertTrue(all(map(runs, reads)))
 
-    def test_a_read_that_is_larger_than_the_limit(self) -> None:
+    def test_reads_larger_than_the_limit_run_one_at_a_time(self) -> None:
         """Reads that are larger than the limit run one at a time, beside the other reads."""
         first, other, second = self.reserve(1_000 * MIB), self.reserve(100 * MIB), self.reserve(1_000 * MIB)
         self.assertEqual([runs(first), runs(other), runs(second)], [True, True, False])

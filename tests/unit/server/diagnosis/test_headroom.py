@@ -31,7 +31,7 @@ class MemoryTests(SynchronousTestCase):
         }
         self.assertEqual(self.free(_MACHINE | files), 600)
 
-    def test_container_with_the_first_version(self):
+    def test_limit_is_found_in_a_container_with_cgroup_v1(self):
         """With cgroup v1, a container sees its own cgroup at the top, although its path is that on the host."""
         files = {
             "proc/self/cgroup": "5:cpu,cpuacct:/docker/1\n4:memory:/docker/1\n",

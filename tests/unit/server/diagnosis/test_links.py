@@ -30,7 +30,7 @@ class LinkTesterTests(SynchronousTestCase):
         self.assertEqual((link.member, link.url), (2, founder(2).peer_urls[0]))
         return link.error
 
-    def test_who_responds(self):
+    def test_responder_must_be_the_expected_member(self):
         """The responder must be the expected member, or one that only tells the ID of the cluster, as etcd does."""
         self.assertEqual(self.error_after(PeerReply(200, {}, b"2")), "")
         self.assertEqual(self.error_after(_NOT_FOUND, PeerReply(200, {"x-etcd-cluster-id": "c"}, b"[]")), "")

@@ -80,7 +80,7 @@ class LeaseSiteTests(PlayedCase):
         self.assertEqual(self.of(self.renew()), NOT_PRIMARY)
         self.assertEqual(self.of(self.time_to_live()), NOT_PRIMARY)
 
-    def test_a_leader_that_is_behind(self) -> None:
+    def test_a_leader_that_is_behind_renews_known_leases(self) -> None:
         """A leader that is behind renews the leases that it knows.
 
         Otherwise it waits up to a second to apply entries, as in etcd.

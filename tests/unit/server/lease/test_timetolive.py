@@ -26,7 +26,7 @@ class TimeToLiveTests(SynchronousTestCase):
         self.assertEqual(b"".join(parts), ENCODED)
         self.assertEqual([len(LeaseTimeToLiveResponse.FromString(part).keys) for part in parts[2:]], [2, 1, 2, 2])
 
-    def test_decoding(self) -> None:
+    def test_decoding_is_sliced_and_skips_unknown_fields(self) -> None:
         """Decoding takes several slices, and skips fields of later releases."""
         self.assertGreater(len(list(decode_internal(ENCODED, TINY))), len(KEYS) / TINY.items)
         unknown = b"\x10\x81\x01" + b"\x19" + bytes(8) + b"\x25" + bytes(4) + b"\x2a\x01x"

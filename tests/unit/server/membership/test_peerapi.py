@@ -71,7 +71,7 @@ class PathTests(PeerSiteCase):
         self.assertEqual([name for name, _ in seen], ["x", "x", "y"])
         self.assertEqual(seen[1][1], ("/x/y/a b", b"body"))
 
-    def test_a_failing_handler(self) -> None:
+    def test_a_failing_handler_passes_on_its_exception(self) -> None:
         """The exception of a failing handler is passed to the connection, which logs it and responds."""
 
         def broken(request: PeerRequest) -> Deferred[CompleteResponse]:

@@ -172,7 +172,7 @@ class ChangeTests(ReconfigurationCase):
         self.assertEqual(update.context, b'{"id":1,"peerURLs":["http://b:1","http://a:1"]}')
         self.assertEqual((removal.type, removal.node_id, removal.context), (ConfChangeRemoveNode, LEARNER, b""))
 
-    def test_an_update_of_a_learner(self) -> None:
+    def test_an_updated_learner_remains_a_learner(self) -> None:
         """An updated learner remains a learner; etcd's members take the flag from the entry."""
         changes = self.make([started(ME), learner(LEARNER)])
         self.assertTrue(self.outcome(changes.update(LEARNER, [NEW_URL]))[1].is_learner)
@@ -321,7 +321,7 @@ class ForwardTests(ReconfigurationCase):
         self.peers.take()[0].answer(404)
         self.failureResultOf(promoted, MemberNotFoundError)
 
-    def test_this_member_becomes_leader(self) -> None:
+    def test_a_member_that_becomes_leader_promotes_by_itself(self) -> None:
         """A member that becomes the leader while it forwards a promotion promotes the learner itself."""
         promoted = self.promote()
         self.peers.take()[0].answer(500)

@@ -64,7 +64,7 @@ class QuotaTests(SynchronousTestCase):
         self.assertEqual([formatEvent(event) for event in events], 2 * [NO_ANSWER])
         self.assertFalse(self.quota.admits(400, RecordedResult()))
 
-    def test_space_held_by_a_reader(self) -> None:
+    def test_space_held_by_a_reader_does_not_count(self) -> None:
         """Space that a reader holds does not count: it is released after the read, while the alarm would remain."""
         self.size = Size(5_000, 500, held=4_500)
         self.clock.advance(1)

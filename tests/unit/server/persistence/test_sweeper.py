@@ -124,7 +124,7 @@ class SweeperTests(SynchronousTestCase):
         self.successResultOf(swept)
         self.assertEqual(self.rows(), 27)
 
-    def test_a_compaction_during_a_hold(self) -> None:
+    def test_a_compaction_during_a_hold_is_swept_afterwards(self) -> None:
         """The rows of a compaction during a hold are deleted after the release, unless the member stops first."""
         self.sweeper.hold()
         self.store.compact(251)

@@ -50,7 +50,7 @@ class CatchUpTests(WiredCase):
         self.write_for(120, steps=12)
         self.assert_caught_up(snapshots=1)
 
-    def test_interruption_after_the_installation(self) -> None:
+    def test_interruption_after_the_installation_needs_no_snapshot(self) -> None:
         """The entries after a snapshot are kept if the follower falls behind again soon after it has installed it."""
         self.assert_caught_up(snapshots=1)
         self.wires.isolate(self.late.member_id)

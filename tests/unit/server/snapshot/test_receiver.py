@@ -56,7 +56,7 @@ class IncomingTests(SynchronousTestCase):
         self.successResultOf(receiving.write(content))
         self.successResultOf(receiving.finish())
 
-    def test_files_from_before_a_restart(self) -> None:
+    def test_files_from_before_a_restart_are_deleted(self) -> None:
         """Snapshots from before a restart are deleted, but not a log or a database in the same directory."""
         self.receive(9)
         directory = self.data_dir / DIRECTORY

@@ -174,7 +174,7 @@ class OutgoingTests(SynchronousTestCase):
         self.assertEqual((self.peers.snapshots, self.failed), ([], [OTHER]))
         self.assert_log_kept(False)
 
-    def test_one_that_became_useless_when_it_was_complete(self) -> None:
+    def test_a_copy_that_becomes_useless_at_the_end_is_dropped(self) -> None:
         """A copy that becomes useless in its last step is dropped, too, and Raft is notified."""
         wanted = iter([True] * 3 + [False] * 9)  # before it; before each of its two steps; at the end
         self.outgoing.wanted = lambda message: next(wanted)

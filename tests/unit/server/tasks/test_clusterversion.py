@@ -30,7 +30,7 @@ class DecideTests(SynchronousTestCase):
     def decided(self, current: str, *told: VersionResponse | None, downgrade: Downgrade = Downgrade()) -> str:  # noqa: B008
         return decide(current, dict(enumerate(told)), downgrade)
 
-    def test_the_first_version(self) -> None:
+    def test_the_first_version_is_the_lowest(self) -> None:
         """The first cluster version is the lowest of all members, or the lowest possible if one does not answer."""
         self.assertEqual(self.decided("", OURS), "3.5.0")
         self.assertEqual(self.decided("", OURS, NEW, OLD), "3.4.0")
@@ -62,7 +62,7 @@ class DecideTests(SynchronousTestCase):
         self.assertEqual(self.decided("3.8.0", LATEST, LATEST, downgrade=going_on), "")
         self.assertEqual(self.decided("3.5.0", OURS, OURS, downgrade=Downgrade("3.4.0", True)), "")
 
-    def test_a_cluster_without_etcd(self) -> None:
+    def test_a_cluster_without_etcd_stays_at_3_5(self) -> None:
         """Without members of etcd, the cluster version does not rise above 3.5, so that any member can join.
 
         It does not fall by itself either.
@@ -148,7 +148,7 @@ class ClusterVersionTests(PlayedCase):
             self.tell(each, VersionResponse("3.5.1", "3.0.0"))
         self.assertEqual(self.current, "3.5.0")
 
-    def test_invalid_answers(self) -> None:
+    def test_invalid_answers_count_as_none(self) -> None:
         """An invalid answer counts as no answer."""
         asked = self.begin()
         for status, body in (
@@ -164,7 +164,7 @@ class ClusterVersionTests(PlayedCase):
             self.clock.advance(INTERVAL_S)
             asked = self.asked()
 
-    def test_feature_level(self) -> None:
+    def test_feature_level_rises_with_the_last_member(self) -> None:
         """The feature level rises when the last member has it.
 
         Members that are down count with their last level, etcd's with none.
@@ -229,7 +229,7 @@ class ClusterVersionTests(PlayedCase):
         self.clock.advance(3 * INTERVAL_S)
         self.assertEqual(self.peers.take(), [])
 
-    def test_a_leader_without_a_quorum(self) -> None:
+    def test_a_leader_without_a_quorum_checks_again(self) -> None:
         """A leader without a quorum checks again after the next interval, whatever the result of its proposal."""
         asked = self.begin()
         self.peers.silent = True

@@ -64,7 +64,7 @@ class CompactionHashCheckTests(ComparisonCase):
         c.reply.errback(ConnectionError("refused"))
         self.assertEqual(self.alarms(), [0])
 
-    def test_two_members(self) -> None:
+    def test_two_members_raise_the_alarm_for_member_0(self) -> None:
         """If the hashes of the only two members differ, the alarm is for member 0: the corrupt one is not known."""
         del self.applier.membership.members[C]
         self.clock.advance(60)

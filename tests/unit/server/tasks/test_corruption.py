@@ -91,7 +91,7 @@ class HashAtTests(ComparisonCase):
         self.assertEqual(self.successResultOf(self.hash_during(4, self.put)), self.expected(4, -1))
         self.assertEqual(self.station.backend.scan(0, 1 << 62, 100)[-1].revision >> SUB_BITS, 4)
 
-    def test_a_compaction_before_the_hashing(self) -> None:
+    def test_a_later_compaction_does_not_change_the_hash(self) -> None:
         """The hash is the same if a later compaction reaches the database before the hashing."""
         before = self.hash()
         hashing = self.hash_during(0, lambda: self.compact(4), behind_a_write=True)

@@ -188,7 +188,7 @@ class KeyChangerTests(WiredCase):
         self.until_changed(NEW)
         self.assert_has_only(NEW)
 
-    def test_erasing_fails(self) -> None:
+    def test_failed_erasing_is_reported_once_and_repeated(self) -> None:
         """A failure to erase is reported once, and the step is repeated rarely.
 
         Meanwhile the former keys stay needed, and a new one is adopted.
@@ -227,7 +227,7 @@ class KeyChangerTests(WiredCase):
         advice = f"{damaged} is not encrypted again; delete it if it is older than this key"
         self.assertEqual(self.logged(LogLevel.warn).count(advice), 1)
 
-    def test_a_first_start(self) -> None:
+    def test_a_first_start_is_no_key_change(self) -> None:
         """A first start does not count as a change of the key, or all members of a new cluster would write a backup."""
         changes: list[str] = []
         self.begin(OLD)

@@ -167,7 +167,7 @@ class NameTests(WiredCase):
         self.run_for(3.0)
         return [each.name for each in self.leader().member.cluster.membership.listed()]
 
-    def test_new_member(self) -> None:
+    def test_new_member_cannot_take_a_used_name(self) -> None:
         """A new member does not start under the name of another member."""
         published = publish(self.join(4, "m2"))
         self.assertEqual(self.names(), ["m1", "m2", "m3", ""])

@@ -27,12 +27,12 @@ class CorrectTimesTests(SynchronousTestCase):
         self.assertEqual(*results)
         return results[0]
 
-    def test_a_clock_that_was_ahead(self) -> None:
+    def test_times_of_a_clock_that_was_ahead_are_corrected(self) -> None:
         """Revisions made while the clock was ahead get the current time, and the earlier ones keep theirs."""
         self.assertEqual(self.corrected(-900, -100, YEAR_S, YEAR_S + 50), [-900, -100, 0])
         self.assertEqual(self.corrected(-5, 0, 300), [-5, 0])
 
-    def test_a_clock_that_is_behind(self) -> None:
+    def test_a_clock_that_is_behind_changes_nothing(self) -> None:
         """A clock that is behind changes nothing, whether it is before all times, among them, or in a pause."""
         for seconds in ((YEAR_S, YEAR_S + 9), (-20, -10, 10, 20, 300), (-5000, 300), (-100, 5000, 9000)):
             self.assertEqual(self.corrected(*seconds), list(seconds))

@@ -30,7 +30,7 @@ class ReportedReleaseTests(SynchronousTestCase):
         self.peers = AskedPeers()
         self.release = ReportedRelease(self.applier, OtherVersions(self.applier, self.peers))
 
-    def test_members_of_etcd(self) -> None:
+    def test_reports_the_oldest_member_of_etcd(self) -> None:
         """A member reports the release of the oldest member of etcd, connected or not, until that one is removed."""
         self.assertEqual(self.release.server, SERVER_VERSION)
         self.peers.versions = {B: PeerVersion(3, 5, is_ours=True)}
@@ -44,7 +44,7 @@ class ReportedReleaseTests(SynchronousTestCase):
         del self.applier.membership.members[C]
         self.assertEqual(self.release.server, SERVER_VERSION)
 
-    def test_a_downgrade(self) -> None:
+    def test_reports_the_target_during_a_downgrade(self) -> None:
         """A member reports a downgrade's target release from when the cluster version is lowered until the end."""
         self.applier.cluster_version, self.applier.downgrade = "3.7.0", Downgrade("3.6.0", True)
         self.assertEqual(self.release.server, SERVER_VERSION)
@@ -53,7 +53,7 @@ class ReportedReleaseTests(SynchronousTestCase):
         self.applier.downgrade = Downgrade()
         self.assertEqual(self.release.server, SERVER_VERSION)
 
-    def test_storage(self) -> None:
+    def test_storage_version_is_the_cluster_version(self) -> None:
         """The storage version is the cluster version, once all members have reported their versions."""
         for version, storage in (("", ""), ("3.0.0", ""), ("3.7.0", "3.7.0")):
             self.applier.cluster_version = version

@@ -60,7 +60,7 @@ class BacklogTests(WatchCase):
 
 
 class MissingRowTests(WatchCase):
-    def test_a_previous_pair_that_no_compaction_explains(self) -> None:
+    def test_a_missing_previous_pair_stops_the_member(self) -> None:
         """A missing previous pair that was live at the compact revision stops the member.
 
         The member stops in order to be repaired, and does not retry for ever.

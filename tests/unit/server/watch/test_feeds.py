@@ -67,7 +67,7 @@ class FeedTests(SynchronousTestCase):
             self.watch("busy", 1)
         self.assert_quiet_client_does_not_wait()
 
-    def test_many_observations(self) -> None:
+    def test_observations_count_as_watches(self) -> None:
         """The watches that the member makes for a client's locks and elections count as that client's watches."""
         for _ in range(MANY):
             self.world.hub.observe(b"k", b"", 0, lambda *_: None, "busy")
@@ -198,7 +198,7 @@ class FeedTests(SynchronousTestCase):
             self.world.settle()
             self.assertEqual(revisions(call), [2] * 3 * ITEMS)
 
-    def test_a_parked_watch_moves(self) -> None:
+    def test_a_parked_watch_that_moves_gets_each_event_once(self) -> None:
         """A parked watch that moves gets each event once, also if it is synced in its next feed."""
         for number in range(MANY):
             self.watch(f"small {number}", 1)

@@ -96,7 +96,7 @@ class TurnTests(SynchronousTestCase):
             self.world.hub.observe(b"k", b"", 0, lambda revision, _: told.append(revision))
         self.assert_sliced(lambda: self.world.write((b"k", b"1")), lambda: len(told) * ITEMS, 20 * ITEMS)
 
-    def test_a_large_revision(self) -> None:
+    def test_a_large_revision_is_encoded_in_slices(self) -> None:
         """A large revision is matched and encoded over many turns.
 
         It still arrives in one response or in adjacent fragments.
@@ -142,7 +142,7 @@ class TurnTests(SynchronousTestCase):
             self.stream.progress()
         self.assert_sliced(lambda: self.world.write((b"other", b"")), self.messages, MANY)
 
-    def test_periodic_notices(self) -> None:
+    def test_periodic_notices_are_sent_in_slices(self) -> None:
         """The periodic progress notices of many watches are sent in slices."""
         self.watch(progress_notify=True)
         self.assert_sliced(lambda: self.world.clock.advance(PROGRESS_INTERVAL_S * 1.1), self.messages, MANY)

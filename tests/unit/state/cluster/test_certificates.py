@@ -38,7 +38,7 @@ class RegistryTests(SynchronousTestCase):
         self.registry.apply(other.range, self.write)
         self.assertEqual((self.registry.issued("bb"), self.registry.revoked), (Issued(key="bb"), {"aa"}))
 
-    def test_records(self) -> None:
+    def test_records_are_a_copy_with_the_stored_keys(self) -> None:
         """The returned records have the keys under which they are stored, and do not follow later changes."""
         self.change(Record(issued=SHOP))
         records = self.registry.records()

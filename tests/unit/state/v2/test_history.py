@@ -83,7 +83,7 @@ class MemoryTests(HistoryCase):
         self.assertEqual((error.code, error.index), (V2Code.EVENT_INDEX_CLEARED, 50))
         self.assertIn("[42/41]", error.cause)
 
-    def test_event_above_the_limit(self) -> None:
+    def test_event_above_the_limit_is_kept_until_the_next(self) -> None:
         """An event above the limit reaches the watchers, and is the only one in the history until the next event."""
         self.overwrite(3)
         listener = Listener()

@@ -105,7 +105,7 @@ class ReleaseTests(SynchronousTestCase):
         left = [(len(change_sets), len(large), self.budget.refill())[:2] for _ in release(change_sets, self.budget)]
         self.assertEqual(left, [(4, 20), (4, 10), (4, 0), (2, 0), (0, 0)])
 
-    def test_events(self) -> None:
+    def test_events_are_freed_in_slices(self) -> None:
         """Each slice frees a part of the events of a group."""
         events = EventList([2] * 25, list(change_set(2, count=25).changes))
         left = [(len(events.changes), self.budget.refill())[0] for _ in events.release(self.budget)]

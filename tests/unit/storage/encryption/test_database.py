@@ -127,7 +127,7 @@ class EncryptedTests(SynchronousTestCase):
             steps += 1
             self.assertLess(steps, len(ROWS))
 
-    def test_a_backend_without_sql(self) -> None:
+    def test_a_backend_without_sql_is_encrypted(self) -> None:
         """A backend without SQL is encrypted, too, although it cannot overwrite a row."""
         inner = BasicBackend()
         inner.write(Batch(ROWS, dict(RECORDS)))
@@ -177,7 +177,7 @@ class EncryptedTests(SynchronousTestCase):
             MissingKeyError, check_database, "db", open_backend(self.url), FaultCollector(), print, keyring=None
         )
 
-    def test_earlier_releases(self) -> None:
+    def test_earlier_releases_refuse_the_database(self) -> None:
         """An encrypted database has a feature level that earlier releases refuse."""
         self.fill(OLD)
         self.assertGreater(int(self.open().records(Bucket.CLUSTER)[FEATURE_LEVEL]), OWN_LEVEL)
@@ -192,7 +192,7 @@ class EncryptedTests(SynchronousTestCase):
             self.assertRaises(DamagedError, backend.rows, [forged.revision])
         self.assertRaises(DamagedError, backend.records, Bucket.AUTH_USERS)
 
-    def test_views(self) -> None:
+    def test_views_show_keys_but_no_values(self) -> None:
         """The views show the names of keys, and the word "encrypted" in place of the values."""
         self.fill(OLD)
         with closing(sqlite3.connect(self.directory / "db")) as connection:

@@ -94,7 +94,7 @@ class FormatTests(SynchronousTestCase):
             self.assertRaises(ValueError, list, opened_stream(keyring(OLD), [head, first, *rest], "", {}))
         self.assertRaises(MissingKeyError, list, opened_stream(None, parts, "", {}))
 
-    def test_compressed_objects(self) -> None:
+    def test_objects_are_compressed_before_encryption(self) -> None:
         """Objects are compressed before they are encrypted, and a wrong key raises BackupError."""
         (path := Path(self.mktemp())).mkdir()
         BackupArchive(DirectoryStore(path), keyring(OLD)).write("a.gz", [MARKER * 1000])
@@ -102,7 +102,7 @@ class FormatTests(SynchronousTestCase):
         self.assertEqual(b"".join(BackupArchive(DirectoryStore(path), keyring(OLD)).read("a.gz")), MARKER * 1000)
         self.assertRaises(BackupError, list, BackupArchive(DirectoryStore(path), keyring(NEW)).read("a.gz"))
 
-    def test_temporary_files(self) -> None:
+    def test_temporary_files_are_encrypted_and_seekable(self) -> None:
         """Temporary files can be read at any offset, but only with this process's key."""
         with temporary_file(is_encrypted=True) as file:
             file.write(MARKER * 10_000)

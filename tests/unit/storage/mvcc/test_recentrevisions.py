@@ -136,7 +136,7 @@ class ModelTests(PastCase):
 
 
 class CostTests(PastCase):
-    def test_unchanged_keys(self) -> None:
+    def test_unchanged_keys_need_no_database(self) -> None:
         """Old revisions of unchanged keys are read without the database, although other keys were created among them.
 
         That holds for pages and for single keys.
@@ -259,7 +259,7 @@ class KeepingTests(PastCase):
         self.old = between
         self.assertEqual(self.work_of(self.whole(count_only=True)), 0)
 
-    def test_long_keys_between_short_ones(self) -> None:
+    def test_long_keys_between_short_ones_are_counted(self) -> None:
         """Long deleted keys count towards the limit, wherever they are among short ones."""
         self.store.index.chunk_keys = 512
         for number in range(10):
@@ -268,7 +268,7 @@ class KeepingTests(PastCase):
         self.send(DeleteRangeRequest(key=b"z", range_end=b"\0"))
         self.assertEqual(self.store.deletions.size_bytes, 20 * (KEY_BYTES + 2) + 10 * 1_000)
 
-    def test_a_compaction(self) -> None:
+    def test_a_compaction_frees_only_unneeded_deletions(self) -> None:
         """A compaction frees the deletions that no readable revision needs, and no others."""
         self.delete(0, 60)
         self.old = self.store.revision
@@ -326,7 +326,7 @@ class KeepingTests(PastCase):
                     failures += 1
         self.assertGreater(failures, 0)
 
-    def test_a_key_that_the_database_lacks(self) -> None:
+    def test_a_key_that_the_database_lacks_is_an_error(self) -> None:
         """If the database lacks the old value of a key, the present value is not served in its place."""
         self.world.flush()
         self.send(PutRequest(key=key_of(3), value=b"new"))

@@ -123,7 +123,7 @@ class CostTests(CostCases, OnSQLite, SynchronousTestCase):
         self.write_history(1, 1_000)
         self.assertLess(self.work_of(lambda: self.backend.scan_page(0, EVERYTHING, 1_000, 20)), 100)
 
-    def test_statistics_of_another_program(self) -> None:
+    def test_statistics_of_another_program_are_ignored(self) -> None:
         """Statistics that another program has collected are not used: they may be from when the tables were small."""
         self.write_history(1, 1)
         self.backend.close()
@@ -150,7 +150,7 @@ class ReferenceTests(OnSQLite, ReferenceCase, SynchronousTestCase):
 class MigrationTests(MigrationCases, OnSQLite, SynchronousTestCase):
     """Migration on SQLite."""
 
-    def test_invalid_view_of_another_program(self) -> None:
+    def test_invalid_view_does_not_prevent_the_migration(self) -> None:
         """Another program's invalid view does not prevent the migration.
 
         SQLite refuses to rename any table while such a view exists.

@@ -100,7 +100,7 @@ class OutageTests(SynchronousTestCase):
         self.keep_trying(20)
         self.assertIn(self.runs(), range(4, 10))
 
-    def test_command_fails(self) -> None:
+    def test_failing_command_is_run_ever_more_rarely(self) -> None:
         """A failing command runs ever more rarely, and is used again soon after it has recovered."""
         self.file.unlink()
         self.keep_trying(20)

@@ -91,14 +91,14 @@ class ServingProcessTests(SynchronousTestCase):
             self.assertEqual(chosen(selector, behind), expected)
         self.assertIsNone(chosen(serving(replace(ONE, address="three", server="3")), ONE, TWO))
 
-    def test_own_node_is_lost(self) -> None:
+    def test_lost_node_is_replaced_within_its_cluster(self) -> None:
         """A process whose node is lost continues with another node of the same cluster, not of a separate cluster."""
         node = replace(ONE, is_cluster=True, wal_rows=0)
         separate = replace(node, address="separate", server="2", writer=b"former")
         self.assertEqual(chosen(serving(node), separate, replace(node, address="next")), "next")
 
 
-class FrozenHosts:
+class FrozenServerList:
     """The first server does not answer until the test ends."""
 
     def __init__(self) -> None:
@@ -115,7 +115,7 @@ class FrozenHosts:
         return LookupError()
 
 
-class AnsweringHosts:
+class AnsweringServerList:
     """A URL whose addresses all answer."""
 
     def __init__(self, *statuses: ServerStatus) -> None:
@@ -137,17 +137,17 @@ class SessionTests(SynchronousTestCase):
     def test_sessions_end_only_on_another_server(self) -> None:
         """If another address of the same server is chosen, the sessions go on."""
         monitor, session = PrimaryMonitor("db", Event()), FakeSession()
-        monitor.add(session, monitor.choose(AnsweringHosts(ONE)))
+        monitor.add(session, monitor.choose(AnsweringServerList(ONE)))
         monitor.begin_serving()
-        self.assertEqual(monitor.choose(AnsweringHosts(replace(ONE, address="alias"))), "alias")
+        self.assertEqual(monitor.choose(AnsweringServerList(replace(ONE, address="alias"))), "alias")
         self.assertFalse(session.closed)
-        self.assertEqual(monitor.choose(AnsweringHosts(TWO)), "two")
+        self.assertEqual(monitor.choose(AnsweringServerList(TWO)), "two")
         self.assertTrue(session.closed)
 
 
-class SurveyTests(SynchronousTestCase):
+class ProbeTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.servers = FrozenHosts()
+        self.servers = FrozenServerList()
         self.addCleanup(self.servers.thawed.set)
 
     def test_frozen_server(self) -> None:

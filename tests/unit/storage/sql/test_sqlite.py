@@ -75,7 +75,7 @@ class SQLiteTests(WithBackend, OnSQLite, SynchronousTestCase):
         assert connection is not None
         return connection.exec_driver_sql(f"PRAGMA {name}").scalar_one()
 
-    def test_library_without_json(self) -> None:
+    def test_library_without_json_is_refused(self) -> None:
         """An SQLite library without JSON functions is refused before a file is touched."""
         self.patch(sqlite, "_USE_JSON", sqlite._USE_JSON.replace("json_each", "missing"))
         path = Path(self.mktemp())

@@ -20,7 +20,7 @@ _NO_FD = 1 << 30
 
 
 class UnsafeDiskTests(SynchronousTestCase):
-    def test_no_sync_calls(self) -> None:
+    def test_makes_no_sync_calls(self) -> None:
         """UnsafeDisk makes no system calls to sync, so an invalid descriptor is not noticed."""
         self.assertRaises(OSError, Disk().sync, _NO_FD)
         self.assertRaises(OSError, Disk().sync_data, _NO_FD)

@@ -166,7 +166,7 @@ class MemberKeyTests(_Case):
         self.run_for(2.0)
         self.assertEqual(self.client_of(3), old)
 
-    def test_server_and_peer_keys(self) -> None:
+    def test_member_keys_are_revoked_only_after_replacement(self) -> None:
         """A member's server and peer keys can be revoked only after the member has got new keys."""
         old = self.files[2].certificates()[:2]
         for each in old:

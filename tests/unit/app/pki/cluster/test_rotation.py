@@ -115,7 +115,7 @@ class CrossSigningTests(RotationCase):
         self.until(lambda: self.reconcilers[3].running)
         self.assertTrue(self.verifies(old, 3))
 
-    def test_how_long(self) -> None:
+    def test_cross_certificates_are_sent_until_the_announced_day(self) -> None:
         """Cross-certificates are sent until the announced day, before any alert.
 
         A clock that was beyond that day has deleted nothing.
@@ -142,7 +142,7 @@ class CrossSigningTests(RotationCase):
         self.assertEqual([self.verifies(each) for each in replaced], [False, True, True])
         self.assertEqual((len(self.registry.authority.predecessors), len(self.status().notes)), (2, 2))
 
-    def test_path_length_of_one(self) -> None:
+    def test_path_length_of_one_lasts_for_one_replacement(self) -> None:
         """A CA with a path length of 1 lasts for one replacement, and nothing is promised after the second."""
         limit_path_length(self.ca, 1)
         self.found(1)
@@ -204,7 +204,7 @@ class ShutOutTests(RotationCase):
             pair = self.saved(self.issued_by(issuer), *self.chain(), key=self.key)
             self.assertEqual(self.connects(TLSConfig(pair, pair, old), server), is_admitted)
 
-    def test_signed_by_a_client(self) -> None:
+    def test_clients_cannot_sign_certificates(self) -> None:
         """Neither a client's certificate nor an invitation, which has no constraints, can sign another one."""
         key = new_key()
         of_client = self.first_issuer.issue(subject_of("shop"), key.public_key(), self.now)

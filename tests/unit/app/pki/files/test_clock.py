@@ -173,7 +173,7 @@ class StartTests(ClockCase):
         issue_certificates(self.home, self.mktemp(), (), now=BEGIN)
         self.start(*ERRORS)
 
-    def test_authority_has_really_expired(self) -> None:
+    def test_expired_authority_is_an_error(self) -> None:
         """An expired CA is an error once the clock is confirmed."""
         self.start(0, 12 * YEAR)
         self.assertIn("expired", str(self.assertRaises(CertificateFileError, self.start, 12 * YEAR + 3)))

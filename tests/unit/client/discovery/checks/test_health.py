@@ -67,7 +67,7 @@ class HealthTests(SynchronousTestCase):
         self.assertIsNot(self.health.result.since, since)
         self.assertEqual(len(self.warnings), 1)
 
-    def test_first_failure(self) -> None:
+    def test_first_failure_is_shown_without_a_warning(self) -> None:
         """The reason for a first failure is shown at once, but without a warning: the program may still be starting."""
         self.answer = OSError("starting")
         self.follow()
@@ -81,7 +81,7 @@ class HealthTests(SynchronousTestCase):
             self.assertEqual((is_passing, output.isprintable()), (False, True))
             self.assertLessEqual(len(output.encode()), 1024)
 
-    def test_function_that_ignores_cancellation(self) -> None:
+    def test_function_that_ignores_cancellation_times_out(self) -> None:
         """A function that ignores cancellation fails at its time limit, and does not keep the checks from ending."""
         self.follow()
         self.assertEqual(self.after(5.5, Deferred()), [(False, "no answer within 1 s")])
@@ -114,7 +114,7 @@ class HealthTests(SynchronousTestCase):
         self.assertEqual(self.runs, 2)
         self.stop(following[0])
 
-    def test_error_of_the_callback(self) -> None:
+    def test_error_of_the_callback_reaches_the_caller(self) -> None:
         """An error in the callback ends the checks, and reaches the caller."""
         self.failureResultOf(Deferred.fromCoroutine(self.health.follow(partial(int, "x"))), ValueError)  # type: ignore[arg-type]
 

@@ -101,7 +101,7 @@ class OutputSanitizerTests(SynchronousTestCase):
             "401: /?*** *** *** *** example.org true",
         )
 
-    def test_escaped_secrets(self) -> None:
+    def test_escaped_secrets_are_hidden(self) -> None:
         """Secrets are also hidden in the escaped forms in which pages, JSON and redirects to a login repeat them."""
         secret = 'ab/c+d "e"&<f>=='
         excerpt = OutputSanitizer(parse_target("http://a", {"X-Key": secret}, True).secrets())
@@ -135,7 +135,7 @@ class OutputSanitizerTests(SynchronousTestCase):
                 self.assertNotIn("s", OutputSanitizer([secret]).of("", b"." * padding + secret.encode() * 200))
 
     @given(st.binary(), st.integers(1, 2000))
-    def test_any_output(self, output: bytes, times: int) -> None:
+    def test_any_output_is_short_and_printable(self, output: bytes, times: int) -> None:
         """Any sanitized output is short, and has nothing that a terminal would act on."""
         text = OutputSanitizer().of("200", output * times)
         self.assertLessEqual(len(text.encode()), MAX_OUTPUT_BYTES)

@@ -16,7 +16,7 @@ class DeadlineTests(SynchronousTestCase):
         clock.pump(steps_s)
         return expired
 
-    def test_on_time(self) -> None:
+    def test_expires_once_on_time(self) -> None:
         """A deadline expires once, after its time."""
         self.assertEqual(self.expiry_s(*[0.125] * 20), [1])
 
@@ -43,7 +43,7 @@ class CheckSchedulerTests(SynchronousTestCase):
         clock.pump([0.004] * 300)
         self.assertEqual((len(errors_s), max(errors_s) < 0.06), (200, True))
 
-    def test_cancelled_within_the_batch(self) -> None:
+    def test_check_can_be_cancelled_within_its_batch(self) -> None:
         """A check may cancel another check of its batch, and the rest of the batch still runs."""
         clock = Clock()
         batches = CheckScheduler(clock)
@@ -72,14 +72,14 @@ class ConcurrencyLimiterTests(SynchronousTestCase):
             counts.append(sum(each.called for each in entering))
         self.assertEqual(counts, [2, 3, 3, 5, 7])
 
-    def test_cancelled(self) -> None:
+    def test_cancelled_waiter_leaves_no_timer(self) -> None:
         """A check that gives up waiting leaves no timer."""
         last = self.enter(3)[-1]
         last.cancel()
         self.failureResultOf(last, CancelledError)
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
-    def test_many_that_end_at_once(self) -> None:
+    def test_checks_that_end_at_once_do_not_nest(self) -> None:
         """Many checks that end at once do not nest, which would exceed the recursion limit."""
         entering = self.enter(2000)
         for number, each in enumerate(entering):
