@@ -260,7 +260,7 @@ class ThirdPartyTests(SynchronousTestCase):
         self.assertEqual(without_password("other:secret"), "other:…")
         record_storage(self.site, "other:Place;secret")
         self.assertEqual(recorded_storage(self.site), "other:place")
-        self.assertIsNone(former_storage(self.site, "other:BACKUP_URL;changed"))
+        self.assertIsNone(former_storage(self.site, "other:PLACE;changed"))
         self.assertEqual(former_storage(self.site, "other:elsewhere;secret"), "other:place")
         self.assertTrue(keeps_data("other:Place;secret"))
 

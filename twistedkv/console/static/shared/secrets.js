@@ -1,5 +1,6 @@
 // Keeps values that may be secrets off the screen until they are asked for. This is no access control.
-// The rules are those of keyspace/redaction.py, which explains them. tests/support/security/secrecy.py has cases for both.
+// The rules are those of keyspace/redaction.py, which explains them.
+// tests/support/security/secrecy.py has cases for both.
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { keyLabel } from "./bytes.js";
 import { focusOn, html } from "./html.js";
