@@ -53,7 +53,7 @@ class CallPeer(NamedTuple):
     common_name: str | None  # The common name in the verified client certificate.
     secure: bool
     user: str = ""  # All calls are made as this user. It is only set for connections inside this process.
-    # Clients of this port need a certificate. A client that lacks one may only sign in to the console.
+    # Whether the port requires a certificate and this client has none. It may then only sign in to the console.
     lacks_certificate: bool = False
     certificate: bytes = b""  # The verified client certificate, in DER.
     sender: ConnectionClient = ConnectionClient(MEMBER)  # The port sets this.

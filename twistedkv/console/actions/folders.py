@@ -52,7 +52,7 @@ async def read_table(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
     left, right = RangeReader(channel, bytes_of(parameters, "prefix")), None
     if "otherPrefix" in parameters:
         right = RangeReader(channel, bytes_of(parameters, "otherPrefix"), number_of(parameters, "otherRevision"))
-    # In this case, the first keys that are read are the rows.
+    # If the keys are read in the requested order and none is filtered out, the first ones read are those to show.
     is_in_order = order == "name" and not (is_descending or words or right)
     found: list[tuple[Any, dict[str, Any]]] = []
     count = differing = 0

@@ -305,7 +305,7 @@ def _plan_for_time(archive: BackupArchive, history: SeriesHistory, time_ms: int)
     restorable = [mark for mark in fitting if not _is_in_gap(history, mark, time_ms)]
     if not restorable:
         raise _gap(location, history, fitting[-1].window)
-    # If the time is before the first run, only a clock that was set back has a match.
+    # If the time is before the first run, a later run can only contain it because a clock was set back.
     may_begin_later = _last_before(runs[0], time_ms) is None
     if len(fitting) > 1 or may_begin_later:
         reason = (

@@ -94,7 +94,7 @@ class WatchStream:
     ) -> None:
         self._count = count
         self.hub = hub
-        self._feed = hub.shared  # The feed that has all open watches.
+        self._feed = hub.shared  # The feed that has all open watches of this stream.
         self._client = call.client
         self._denial = denial
         self._notify_from = 0  # An earlier feed may have sent events up to this revision, so no notice may be lower.

@@ -2,9 +2,10 @@
 
 If members of different releases applied an entry differently, their data would differ permanently. So each rule that
 older releases of twistedkv do not have gets a level, and is used only when the cluster has reached that level. Members
-report their own level together with their version. When all report a higher level than the cluster has, the
-leader proposes it (:mod:`twistedkv.server.tasks.clusterversion`). So all members switch to a rule at the same entry,
-even when they replay the log. The level never decreases. A member that does not support it stops with an error.
+report their own level together with their version. The leader raises the cluster to their common level by itself, but
+only up to :data:`AUTOMATIC_LEVEL` (:mod:`twistedkv.server.tasks.clusterversion`). A higher level is proposed when its
+feature is first used. A log entry raises the level, so all members switch to a rule at the same entry, even when they
+replay the log. The level never decreases. A member that does not support it stops with an error.
 
 Members of etcd and of the first release report no level, which counts as 1. They can still join, because they ignore
 the entry that raises the level: it is a range request. If a new rule does not work with the first release, the peer

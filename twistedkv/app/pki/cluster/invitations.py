@@ -192,7 +192,7 @@ class InvitationIssuer:
     def _check_encryption_key(self, request: pb.RedeemRequest, name: str) -> None:
         """Refuse a new member that lacks the current encryption key.
 
-        During a rotation, it need not be its first key.
+        The current key may be any of the new member's keys, because during a rotation it need not be the first.
         """
         if self._keyring is None:
             return

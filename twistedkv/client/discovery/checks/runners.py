@@ -40,7 +40,9 @@ MAX_NEW_CONNECTIONS: Final = 64
 MAX_NEW_PER_SERVER: Final = 4  # This is below the listen backlog of Python's own servers, which is 5.
 
 _NEW_S: Final = 0.04  # A connection without an answer counts as new for this long.
-_NEW_TCP_S: Final = 0.02  # A TCP check never learns when the server has taken its connection out of the backlog.
+# The connection of a TCP check counts as new for this long. Such a check gets no answer, so it never learns when the
+# server has taken the connection out of the backlog.
+_NEW_TCP_S: Final = 0.02
 # After this time, a command no longer counts against MAX_COMMANDS. Otherwise a few commands with long timeouts would
 # block all others.
 _NEW_COMMAND_S: Final = 2.0

@@ -48,7 +48,9 @@ SEEKS = 256  # One query seeks this many keys.
 # The database groups the entries from this many entries per key on, and seeks from SEEK_FROM on.
 GROUP_FROM: Final = 1.5
 SEEK_FROM: Final = 16
-JOINED_KEY_BYTES: Final = 1024  # A part with a longer key is read in rows, because the joined keys could be huge.
+# Keys up to this size are joined into one value. A part with a longer key is read row by row, because that value could
+# be huge.
+JOINED_KEY_BYTES: Final = 1024
 
 _NAMES: Final = ("revision", "key", "create_revision", "version", "lease", "value_bytes", "checksum")  # See KeyColumns.
 
