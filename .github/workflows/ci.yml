@@ -25,7 +25,8 @@ jobs:
     timeout-minutes: 90
     container:
       image: debian:12 # .ci/run installs Debian's packages, for which it must run as root.
-      options: --init # Some tests leave orphaned processes, which process 1 has to reap.
+      # Some tests leave orphaned processes, which process 1 has to reap. The simulation keeps its files in /dev/shm.
+      options: --init --shm-size=1g
     steps:
       - name: Install the prerequisites of .ci/run
         run: |
@@ -42,7 +43,7 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 22
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Upgrade the constraints
@@ -51,6 +52,6 @@ jobs:
           make lock
           git diff constraints
       - run: bash .ci/run
-      - name: Run all tests of the database drivers
-        if: inputs.newest-dependencies
+      - name: Test with the database servers
+        if: ${{ !cancelled() && inputs.newest-dependencies }}
         run: python3 -m tools.ci --keep-going test-mysql test-postgresql
