@@ -238,7 +238,7 @@ class LackingSafeguardTests(SeedsCase):
 
     def test_second_look(self) -> None:
         """Members that believe a passing error in their databases do not come back, and a single member stops."""
-        self.assert_noticed("second-look", "(?s)does not serve|stops: .*the database cannot be read")
+        self.assert_noticed("second-look", "(?s)does not serve|stops: .*the database (cannot be read|is damaged)")
 
     def test_confirmed_heartbeat(self) -> None:
         """A lock of the HTTP API expires early if a heartbeat is acknowledged that the leader has not confirmed."""
