@@ -100,7 +100,8 @@ class SabotageTests(SeedsCase):
     def test_a_failed_sync_that_is_retried(self) -> None:
         """A member that continues after a failed sync truncates its log, although the database lacks the entries."""
         text = self.caught(sabotage.RETRIES_A_FAILED_SYNC, faults=("broken database", "kill"), snapshot_count=10)
-        self.assertIn("does not serve", text.splitlines()[-1])
+        # The member waits for the data of another one, or stops if it is the only voter.
+        self.assertRegex(text.splitlines()[-1], "does not serve|is too old")
         self.assertIn("is too old", text)
 
     def test_a_clock_that_is_believed(self) -> None:
