@@ -42,6 +42,7 @@ from twistedkv.protocols.peer.peers import Peers
 from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
+from twistedkv.scheduling.deferreds import shielded
 from twistedkv.scheduling.periodic import PeriodicCall
 from twistedkv.server.auth.tokens import TokenProvider, open_tokens
 from twistedkv.server.backup.automatic import AutoBackup
@@ -297,8 +298,9 @@ class _Assembly:
         tree.add("leadership", LeadershipService(member))
         self._add_data_task("backup", backup)
         await tree.start_children()
-        # The storage is recorded last, so that a first start that fails does not record it.
-        await self._storage.worker.run(record_storage, config.data_dir, config.storage)
+        # The storage is recorded last, so that a first start that fails does not record it. Clients can already
+        # write, so a stop must not cancel the call while it waits for the storage thread.
+        await shielded(self._storage.worker.run(record_storage, config.data_dir, config.storage))
 
     def _answering_probes(self) -> AbstractContextManager[None]:
         """Return a context manager that opens the probe endpoints if a repair begins inside its block.
