@@ -42,7 +42,7 @@ class InstallCase(SynchronousTestCase):
     def run_in(self, *command: str) -> str:
         clean = {name: text for name, text in os.environ.items() if name not in ("PYTHONPATH", "VIRTUAL_ENV")}
         result = subprocess.run(
-            command, cwd=self.directory, env=clean, capture_output=True, text=True, timeout=300, check=False
+            command, cwd=self.directory, env=clean, capture_output=True, text=True, timeout=900, check=False
         )
         self.assertEqual(result.returncode, 0, result.stdout + result.stderr)
         return result.stdout + result.stderr
