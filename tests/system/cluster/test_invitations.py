@@ -235,7 +235,9 @@ class JoinTests(_Case):
         (moved,) = [each for each in self.admin("member", "list").splitlines() if ", b, " in each]
         self.assertIn(f"https://127.0.0.3:{member.peer_port}", moved)
         self.assertEqual(json.loads((member.pki / "joined.json").read_text())["address"], "127.0.0.3")
-        self.admin("move-leader", moved.partition(",")[0])
+        # A slow restart causes an election, which either member can win.
+        endpoints = f"--endpoints=https://{self.first.address},https://127.0.0.3:{member.port}"
+        self.tkv(endpoints, *_flags(self.first.pki), "move-leader", moved.partition(",")[0])
         self.admin("lease", "keep-alive", "--once", self.admin("lease", "grant", "600").split()[1])
 
     def test_bad_tokens(self) -> None:
