@@ -13,8 +13,8 @@ from pathlib import Path
 from cryptography import x509
 
 from tests.support.clients.twistedkvctl import CommandCase, environment_at
-from tests.support.programs import require
 from tests.support.servers.cluster import until
+from tests.support.servers.faketime import clock_variables
 from tests.support.servers.owncertificates import OwnCertificatesProcess
 from tests.support.servers.processes import HANG_S
 
@@ -116,15 +116,12 @@ class ManagedCase(CommandCase):
 
     def fake_the_clock(self) -> None:
         """Let the processes that start from now on follow :meth:`set_day`, all at the same instant."""
-        require("faketime", package="faketime")
         self.set_day(0)
-        self.variables |= {
-            "LD_PRELOAD": str(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))),
-            "FAKETIME_TIMESTAMP_FILE": str(self.directory / "clock"),
-            "FAKETIME_NO_CACHE": "1",
-            "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-            "NO_FAKE_STAT": "1",  # or files would never get older
-        }
+        self.variables |= clock_variables(
+            FAKETIME_TIMESTAMP_FILE=str(self.directory / "clock"),
+            FAKETIME_NO_CACHE="1",
+            NO_FAKE_STAT="1",  # Otherwise files would never get older.
+        )
 
     def set_day(self, day: int) -> None:
         """Set the clock this many days ahead."""

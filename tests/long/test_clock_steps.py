@@ -12,9 +12,9 @@ from pathlib import Path
 
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.load.writing import Writer, missing
-from tests.support.programs import require
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
+from tests.support.servers.faketime import clock_variables
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
@@ -46,14 +46,10 @@ class MemberWithClock(TwistedkvProcess):
         return self.directory / "clock"
 
     def _environment(self) -> dict[str, str]:
-        require("faketime", package="faketime")
-        return {
-            **super()._environment(),
-            "LD_PRELOAD": str(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))),
-            "FAKETIME_TIMESTAMP_FILE": str(self._offset),
-            "FAKETIME_CACHE_DURATION": "1",  # seconds until it looks again
-            "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-        }
+        return super()._environment() | clock_variables(
+            FAKETIME_TIMESTAMP_FILE=str(self._offset),
+            FAKETIME_CACHE_DURATION="1",  # The file is read again after this many seconds.
+        )
 
 
 class ClockStepTests(ServerCase):

@@ -6,13 +6,12 @@ import shlex
 import shutil
 import time
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 
 from tests.long.managedcase import certificates_in
-from tests.support.programs import require
 from tests.support.security.encryption import NEW, OLD, write_keys
 from tests.support.servers.cluster import until
 from tests.support.servers.drill import DrillCase, Machine, documented
+from tests.support.servers.faketime import clock_variables
 from tests.support.servers.postgresql import Server
 from tests.support.servers.processes import HANG_S
 from tests.support.servers.s3 import BACKUP_URL, start_s3
@@ -31,15 +30,12 @@ class WorstDayTests(DrillCase):
         self.location = BACKUP_URL
         self.first = self.machines[0]
         self.acknowledged_s: list[float] = []  # of each value of the counter
-        require("faketime", package="faketime")
         self.set_clock(0)
-        self.member_variables = {
-            "LD_PRELOAD": str(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))),
-            "FAKETIME_TIMESTAMP_FILE": str(self.directory / "clock"),
-            "FAKETIME_CACHE_DURATION": "1",
-            "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-            "NO_FAKE_STAT": "1",  # or files would never get older
-        }
+        self.member_variables = clock_variables(
+            FAKETIME_TIMESTAMP_FILE=str(self.directory / "clock"),
+            FAKETIME_CACHE_DURATION="1",
+            NO_FAKE_STAT="1",  # Otherwise files would never get older.
+        )
 
     def test_encrypted(self) -> None:
         """The bucket and the newest key are all that is left."""

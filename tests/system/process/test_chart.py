@@ -14,9 +14,9 @@ import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
-from tests.support.programs import require
 from tests.support.servers.chart import CERT_MANAGER, CHART, IMAGE, PAIR, SERVICE, SHAPES, ChartCase, Pod, helm, render
 from tests.support.servers.cluster import start_together, until
+from tests.support.servers.faketime import clock_variables
 from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.protocols.tls.certificates import is_good_for
 
@@ -108,13 +108,6 @@ class RenderingTests(SynchronousTestCase):
         self.assertNotIn("ServiceAccount/ours", objects)
 
 
-def _clock_variables(**settings: str) -> dict[str, str]:
-    """The variables for a process with another clock. faketime itself would not pass signals on to it."""
-    require("faketime", package="faketime")
-    library = str(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")))
-    return {"LD_PRELOAD": library, "FAKETIME_DONT_FAKE_MONOTONIC": "1", **settings}
-
-
 class MembersTests(ChartCase):
     def remove(self, name: str, pod: Pod) -> None:
         """Remove a member, as soon as the others have been connected for long enough."""
@@ -128,7 +121,7 @@ class MembersTests(ChartCase):
         pods[0].tkv("put", "greeting", "hello")
         for pod in pods:
             pod.kill9()
-            pod.variables = _clock_variables(FAKETIME="+400d")
+            pod.variables = clock_variables(FAKETIME="+400d")
         server = CertificateFiles.at(pods[2].working_directory / "pki").server
         before = read_certificate(server)
         start_together(pods)
@@ -142,7 +135,7 @@ class MembersTests(ChartCase):
         (pod,) = self.pods("--set=members=1")
         offset = self.directory / "offset"
         offset.write_text("-1h")
-        pod.variables = _clock_variables(FAKETIME_TIMESTAMP_FILE=str(offset), FAKETIME_CACHE_DURATION="1")
+        pod.variables = clock_variables(FAKETIME_TIMESTAMP_FILE=str(offset), FAKETIME_CACHE_DURATION="1")
         pod.spawn()
         until("the pod waits", lambda: pod.waits("clock"))
         offset.write_text("+0")
@@ -211,7 +204,7 @@ class MembersTests(ChartCase):
         self.assertEqual(pods[0].tkv("put", "greeting", "hello"), "OK\n")
         until("there is a backup", lambda: any((self.directory / "backups").glob("*.db")))
         pods[2].lose_data()
-        pods[2].variables = _clock_variables(FAKETIME="+400d")
+        pods[2].variables = clock_variables(FAKETIME="+400d")
         pods[2].spawn()
         until("a pod for which the certificates have expired blames the clocks", lambda: pods[2].waits("clocks"))
         pods[2].kill9()
