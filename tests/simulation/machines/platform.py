@@ -156,13 +156,16 @@ class SimulatedPlatform(Platform):
     def raft_config(self, config: Config, member_id: int) -> RaftConfig:
         """The real parameters, but sometimes with limits so low that they are reached."""
         random = self.random
+        real = super().raft_config(config, member_id)
+        # If all logs are slow, a few small appends per sync carry fewer entries than the clients propose.
+        min_inflight = real.max_inflight if self._world.plan.ordeal == "all logs are slow" else 1
         return replace(
-            super().raft_config(config, member_id),
+            real,
             answers_commits=random.random() < 0.2,
             busy_rounds=random.choice([0, 2, 50]),
             max_uncommitted_bytes=random.choice([2000, 64 << 20]),
             max_size_per_message_bytes=random.choice([100, MESSAGE_BYTES]),
-            max_inflight=random.choice([1, 4, 512]),
+            max_inflight=max(random.choice([1, 4, 512]), min_inflight),
         )
 
     def build_member(self, host: Any, storage: MemberStorage, tokens: Any) -> Member:
