@@ -17,6 +17,9 @@ from twistedkv.server.watch import backlog as watch_backlog
 from twistedkv.state.v2 import history
 
 _ENTRY_BYTES = 4_000  # The size of the largest entry that a simulated client creates.
+# A read reserves no memory for its HTTP headers, but they count while the response is unread. This allows for the
+# headers of the dozen reads that fit into a pool.
+_HEADERS_BYTES = 12 * 300
 
 
 class _Buffer(NamedTuple):
@@ -56,8 +59,8 @@ def _buffers(process: Any, member: Member) -> Iterator[_Buffer]:
 
     yield _Buffer("queued writes", member.requests.proposer.write_queues.held_bytes, writequeues.MAX_HELD_BYTES)
 
-    yield _Buffer("small reads", memory.small.held_bytes, readmemory.SMALL_READS_BYTES)
-    yield _Buffer("large reads", memory.large.held_bytes, readmemory.LARGE_READS_BYTES)
+    yield _Buffer("small reads", memory.small.held_bytes, readmemory.SMALL_READS_BYTES + _HEADERS_BYTES)
+    yield _Buffer("large reads", memory.large.held_bytes, readmemory.LARGE_READS_BYTES + _HEADERS_BYTES)
     yield _Buffer("unread events", member.requests.hub.delivery.backlog.held_bytes, watch_backlog.BACKLOG_BYTES)
 
     client_ports = process.service.namedServices.get("client-ports")
