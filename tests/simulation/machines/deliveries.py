@@ -220,10 +220,10 @@ class Question:
         self._target = target
         self._asked = Asked(*asked)
         self._over = False
-        self._limit = source.time.from_outside(timeout_s, self._fail, ConnectionLost())
+        self._limit = source.time.from_outside(timeout_s, self.fail, ConnectionLost())
         port = network.port_of(target)
         if port is None:
-            source.time.from_outside(network.delay_s(), self._fail, ConnectionRefusedError())
+            source.time.from_outside(network.delay_s(), self.fail, ConnectionRefusedError())
         elif not network.is_cut(source.me, target):
             port.time.from_outside(network.delay_s(), self._arrived, port)
 
@@ -250,7 +250,8 @@ class Question:
             self._end()
             self.reply.callback(reply)
 
-    def _fail(self, error: Exception) -> None:
+    def fail(self, error: Exception) -> None:
+        """End the request with an error, unless it has ended."""
         if not self._over:
             self._end()
             self.reply.errback(error)

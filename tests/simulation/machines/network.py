@@ -12,6 +12,7 @@ from random import Random
 from typing import Any, Protocol
 
 from twisted.internet.defer import Deferred, fail, succeed
+from twisted.internet.error import ConnectionLost
 
 from tests.simulation.machines.clock import ProcessTime, SimulatedClock
 from tests.simulation.machines.deliveries import NOTICE_S, Delivery, Question, Site
@@ -194,6 +195,7 @@ class SimulatedTransport:
         self._remotes: set[int] = set()
         self._accepts_any_member = accepts_any_member  # so those that dial this member can be reached
         self._entries = EntryEncoder()
+        self._questions: list[Question] = []
 
     def serve(self, site: Site) -> None:
         """Let ``site`` answer the requests that are not about Raft."""
@@ -205,8 +207,10 @@ class SimulatedTransport:
         self._network.connect(self)
 
     def stop(self) -> Deferred[None]:
-        """Close the port and all connections."""
+        """Close the port and all connections. Requests in progress fail."""
         self._network.disconnect(self)
+        for question in self._questions:
+            question.fail(ConnectionLost())
         return succeed(None)
 
     def set_peer(self, member_id: int, urls: Sequence[str]) -> None:
@@ -301,9 +305,11 @@ class SimulatedTransport:
         self, member_id: int, method: str, path: str, body: bytes = b"", content_type: str = "", timeout_s: float = 5.0
     ) -> Deferred[PeerReply]:
         """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
-        if member_id not in self._peers:
+        if self.over or member_id not in self._peers:
             return fail(LookupError(f"{member_id:x} is no peer of ours"))
-        return Question(self._network, self, member_id, (method, path, body), timeout_s).reply
+        question = Question(self._network, self, member_id, (method, path, body), timeout_s)
+        self._questions = [each for each in self._questions if not each.reply.called] + [question]
+        return question.reply
 
     def ask_anew(self, member_id: int, url: str, path: str) -> Deferred[PeerReply]:
         """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
