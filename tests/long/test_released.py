@@ -5,25 +5,32 @@ This data has private keys, so each test runs the earlier release to create it.
 
 from __future__ import annotations
 
+import os
 import shutil
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from signal import SIGKILL
 from typing import Any
 from urllib.request import urlopen
 
 from tests.long.managedcase import ManagedCase, Member, files_in
-from tests.support.clients.programs import run
+from tests.support.clients.programs import TWISTEDKVCTL, Program, run
 from tests.support.released.make import CheckedClient, fill_database, fill_log, put_v2, request_v2, saved_keys
 from tests.support.released.program import (
     EarlierProcess,
     EarlierTkv,
     FifthReleaseProcess,
     FourthReleaseProcess,
+    SixthReleaseProcess,
     ThirdReleaseProcess,
 )
 from tests.support.security.encryption import OLD, write_keys
 from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, TLSFiles
+from tests.support.servers.processes import HANG_S, TLSFiles, free_ports
+from tests.support.servers.serving import HOST, request
 from twistedkv.pb import rpc_pb2 as pb
 
 _ATTEMPTS = 5  # The number of attempts to kill a member before it saves its changes, which it does within a second.
@@ -266,4 +273,62 @@ class FifthReleaseTests(FourthReleaseTests):
 
 
 class EncryptedFifthReleaseTests(FifthReleaseTests):
+    is_encrypted = True
+
+
+class SixthReleaseTests(FifthReleaseTests):
+    """The release also stores the position of its last compaction, and the services of Consul's clients."""
+
+    release = SixthReleaseProcess.release
+
+    def test_compaction_deletes_rows_that_the_earlier_release_kept(self) -> None:
+        self.old.upgrade()
+        client = self.connect(self.old)
+        for key in (b"history", b"next"):
+            revision = client.ask(pb.PutRequest(key=key, value=b"new")).header.revision
+        client.call(pb.CompactionRequest(revision=revision, physical=True))
+        keys = [each.key for each in client.ask(pb.RangeRequest(key=b"\0", range_end=b"\0")).kvs]
+        self.old.stop()
+        with closing(sqlite3.connect(self.old.data / "twistedkv.db")) as database:
+            self.assertEqual([key for (key,) in database.execute("SELECT key FROM revisions ORDER BY key")], keys)
+
+    def test_agent_keeps_services_that_the_earlier_agent_registered(self) -> None:
+        check = {"HTTP": f"http://{HOST}:{free_ports(1)[0]}/health", "Interval": "1h", "Header": {"X-Probe": ["1"]}}
+        web = {"Name": "web", "Port": 80, "Tags": ["a"], "Meta": {"b": "c"}, "Checks": [{"TTL": "1h"}, check]}
+        with self.agent(EarlierTkv(self.release)) as port:
+            for target, body in (
+                ("service/register", web),
+                ("service/maintenance/web?enable=true&reason=service", None),
+                ("maintenance?enable=true&reason=node", None),
+            ):
+                self.assertEqual(request(port, f"/v1/agent/{target}", "PUT", body).status, 200, target)
+            expected = self.registrations(port)
+        self.assertEqual([len(each) for each in expected], [1, 4])  # Each maintenance counts as a check.
+        self.old.upgrade()
+        with self.agent(TWISTEDKVCTL) as port:
+            self.assertEqual(self.registrations(port), expected)
+
+    @contextmanager
+    def agent(self, program: Program) -> Iterator[int]:
+        """Run an agent that accepts registrations, and provide its port."""
+        (port,) = free_ports(1)
+        arguments = [f"--endpoints={self.old.endpoint}", *files_in(self.admin_files), "service", "serve"]
+        arguments += [f"--http={HOST}:{port}", "--consul-register", f"--advertise-address={HOST}"]
+        with open(os.devnull, "rb") as stdin, self.path("agent.log").open("ab") as log:
+            streams = [each.fileno() for each in (stdin, log, log)]
+            running = program.start(arguments, self.environment(), self.home, streams)
+        try:
+            until("the agent is ready", lambda: request(port, "/v1/agent/services").status == 200, HANG_S)
+            yield port
+        finally:
+            running.send_signal(SIGKILL)
+            running.wait()
+
+    def registrations(self, port: int) -> tuple[Any, dict[str, tuple[str, str]]]:
+        """The services of an agent, and the type and notes of each of their checks."""
+        services, checks = (request(port, f"/v1/agent/{each}").json for each in ("services", "checks"))
+        return services, {name: (check["Type"], check["Notes"]) for name, check in checks.items()}
+
+
+class EncryptedSixthReleaseTests(SixthReleaseTests):
     is_encrypted = True

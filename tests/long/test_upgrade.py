@@ -11,6 +11,7 @@ from tests.support.released.program import (
     FifthReleaseProcess,
     FourthReleaseProcess,
     SecondReleaseProcess,
+    SixthReleaseProcess,
     ThirdReleaseProcess,
 )
 from tests.support.servers.processes import HANG_S, ServerProcess
@@ -90,3 +91,7 @@ class FourthReleaseUpgradeTests(UpgradeTests):
 
 class FifthReleaseUpgradeTests(UpgradeTests):
     earlier = FifthReleaseProcess
+
+
+class SixthReleaseUpgradeTests(UpgradeTests):
+    earlier = SixthReleaseProcess

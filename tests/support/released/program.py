@@ -26,6 +26,7 @@ COMMITS: Final = {
     "0.8.0": "27f6853e",
     "0.15.0": "ac89e85f",
     "1.0.0": "4d4a38c1",
+    "1.1.0": "ae6109bc",
 }
 _INSTALL_TIMEOUT_S: Final = 900
 
@@ -81,6 +82,12 @@ class FifthReleaseProcess(EarlierProcess):
     """A member that runs 1.0.0 until :meth:`upgrade`. It also has quotas."""
 
     release = "1.0.0"
+
+
+class SixthReleaseProcess(EarlierProcess):
+    """A member that runs 1.1.0 until :meth:`upgrade`. Its database also has the position of the last compaction."""
+
+    release = "1.1.0"
 
 
 @dataclass(frozen=True, slots=True)
