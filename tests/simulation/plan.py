@@ -63,6 +63,7 @@ class SimulationPlan:
     http: bool  # some of the clients use the HTTP API
     quotas: bool = False  # with tenants; the limits of users only apply together with users
     hosts: int = 1  # from which root's clients come; without users, each is a client that takes turns
+    batches_leases: bool = True  # otherwise, members forward lease requests as they do to a leader of etcd
 
     @property
     def features(self) -> list[str]:
@@ -112,4 +113,6 @@ class SimulationPlan:
             http=random.random() < 0.5,
         )
         later = Random(plan.chaos_s)  # more throws of the same dice would change the runs that tests name
-        return replace(plan, quotas=later.random() < 0.35, hosts=later.choice([1, 4]))
+        return replace(
+            plan, quotas=later.random() < 0.35, hosts=later.choice([1, 4]), batches_leases=later.random() < 0.75
+        )

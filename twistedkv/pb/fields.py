@@ -5,7 +5,6 @@ Source: protobuf.dev, "Encoding".
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Final
 
 from google.protobuf.message import DecodeError
@@ -29,20 +28,6 @@ def field_at(data: bytes, position: int) -> tuple[int, int, int]:
     if tag & 7 in _FIXED_BYTES:
         return tag, start, start + _FIXED_BYTES[tag & 7]
     raise DecodeError("a field has an unknown wire type")
-
-
-def fields(data: bytes, start: int, limit: int) -> Iterator[tuple[int, int, int, int]]:
-    """The fields of the message in ``data[start:limit]``: the tag, and the offsets of field, value and end.
-
-    Raises:
-        DecodeError: the message is malformed.
-    """
-    while start < limit:
-        tag, value, end = field_at(data, start)
-        if end > limit:
-            raise DecodeError("a field is cut off")
-        yield tag, start, value, end
-        start = end
 
 
 def _varint_at(data: bytes, position: int) -> tuple[int, int]:

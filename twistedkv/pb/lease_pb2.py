@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from twistedkv.pb import rpc_pb2 as twistedkv_dot_pb_dot_rpc__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18twistedkv/pb/lease.proto\x12\x07leasepb\x1a\x16twistedkv/pb/rpc.proto\"F\n\x05Lease\x12\n\n\x02ID\x18\x01 \x01(\x03\x12\x0b\n\x03TTL\x18\x02 \x01(\x03\x12\x14\n\x0cRemainingTTL\x18\x03 \x01(\x03\x12\x0e\n\x05owner\x18\xe8\x07 \x01(\t\"\\\n\x14LeaseInternalRequest\x12\x44\n\x16LeaseTimeToLiveRequest\x18\x01 \x01(\x0b\x32$.etcdserverpb.LeaseTimeToLiveRequest\"_\n\x15LeaseInternalResponse\x12\x46\n\x17LeaseTimeToLiveResponse\x18\x01 \x01(\x0b\x32%.etcdserverpb.LeaseTimeToLiveResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18twistedkv/pb/lease.proto\x12\x07leasepb\x1a\x16twistedkv/pb/rpc.proto\"F\n\x05Lease\x12\n\n\x02ID\x18\x01 \x01(\x03\x12\x0b\n\x03TTL\x18\x02 \x01(\x03\x12\x14\n\x0cRemainingTTL\x18\x03 \x01(\x03\x12\x0e\n\x05owner\x18\xe8\x07 \x01(\t\"\\\n\x14LeaseInternalRequest\x12\x44\n\x16LeaseTimeToLiveRequest\x18\x01 \x01(\x0b\x32$.etcdserverpb.LeaseTimeToLiveRequest\"_\n\x15LeaseInternalResponse\x12\x46\n\x17LeaseTimeToLiveResponse\x18\x01 \x01(\x0b\x32%.etcdserverpb.LeaseTimeToLiveResponse\";\n\nLeaseQuery\x12\x12\n\nrequest_id\x18\x01 \x01(\x06\x12\n\n\x02ID\x18\x02 \x01(\x03\x12\r\n\x05renew\x18\x03 \x01(\x08\"4\n\x0cLeaseQueries\x12$\n\x07queries\x18\x01 \x03(\x0b\x32\x13.leasepb.LeaseQuery\"\xb5\x01\n\x0bLeaseAnswer\x12\x12\n\nrequest_id\x18\x01 \x01(\x06\x12+\n\x06status\x18\x02 \x01(\x0e\x32\x1b.leasepb.LeaseAnswer.Status\x12\x0b\n\x03TTL\x18\x03 \x01(\x03\x12\x12\n\ngrantedTTL\x18\x04 \x01(\x03\x12\x15\n\rapplied_index\x18\x05 \x01(\x04\"-\n\x06Status\x12\t\n\x05RETRY\x10\x00\x12\t\n\x05\x46OUND\x10\x01\x12\r\n\tNOT_FOUND\x10\x02\"5\n\x0cLeaseAnswers\x12%\n\x07\x61nswers\x18\x01 \x03(\x0b\x32\x14.leasepb.LeaseAnswerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,4 +38,14 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LEASEINTERNALREQUEST']._serialized_end=225
   _globals['_LEASEINTERNALRESPONSE']._serialized_start=227
   _globals['_LEASEINTERNALRESPONSE']._serialized_end=322
+  _globals['_LEASEQUERY']._serialized_start=324
+  _globals['_LEASEQUERY']._serialized_end=383
+  _globals['_LEASEQUERIES']._serialized_start=385
+  _globals['_LEASEQUERIES']._serialized_end=437
+  _globals['_LEASEANSWER']._serialized_start=440
+  _globals['_LEASEANSWER']._serialized_end=621
+  _globals['_LEASEANSWER_STATUS']._serialized_start=576
+  _globals['_LEASEANSWER_STATUS']._serialized_end=621
+  _globals['_LEASEANSWERS']._serialized_start=623
+  _globals['_LEASEANSWERS']._serialized_end=676
 # @@protoc_insertion_point(module_scope)

@@ -40,6 +40,8 @@ class MessageType(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     MsgStorageApply: _ClassVar[MessageType]
     MsgStorageApplyResp: _ClassVar[MessageType]
     MsgForgetLeader: _ClassVar[MessageType]
+    MsgLeaseQueries: _ClassVar[MessageType]
+    MsgLeaseAnswers: _ClassVar[MessageType]
 
 class ConfChangeTransition(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -80,6 +82,8 @@ MsgStorageAppendResp: MessageType
 MsgStorageApply: MessageType
 MsgStorageApplyResp: MessageType
 MsgForgetLeader: MessageType
+MsgLeaseQueries: MessageType
+MsgLeaseAnswers: MessageType
 ConfChangeTransitionAuto: ConfChangeTransition
 ConfChangeTransitionJointImplicit: ConfChangeTransition
 ConfChangeTransitionJointExplicit: ConfChangeTransition

@@ -74,6 +74,9 @@ class MessageType(IntEnum):
     READ_INDEX_RESPONSE = 16
     PRE_VOTE = 17
     PRE_VOTE_RESPONSE = 18
+    # etcd does not have these two. They share the streams of Raft's messages, have no term, and are not for the node.
+    LEASE_QUERIES = 1000
+    LEASE_ANSWERS = 1001
 
 
 # Requests forwarded to the leader, which are valid in any term (etcd raft.go, send).

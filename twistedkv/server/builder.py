@@ -37,6 +37,7 @@ from twistedkv.server.core.replication import Replicator
 from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.core.writequeues import WriteQueues
 from twistedkv.server.ids import RequestIds, owner_records
+from twistedkv.server.lease.builder import build_leases
 from twistedkv.server.member import Member
 from twistedkv.server.parts import ClusterParts, HostEnvironment, MemberWAL, RequestParts
 from twistedkv.server.persistence.database import MemberDatabase, MemberState
@@ -194,6 +195,8 @@ def build_member(
         clock=host.reactor,
         lifecycle=lifecycle,
     )
+    # Renews leases and reports their TTL, on the leader or by forwarding to it.
+    leases = build_leases(host, lifecycle, wal.node, cluster, requests, events, apply_queue)
     lifecycle.at_end += [
         requests.proposer.write_queues.stop,
         events.stop,
@@ -210,7 +213,7 @@ def build_member(
         requests.read_memory.stop,
     ]
     lifecycle.at_halt.append(state.database.abandon)
-    return Member(host, lifecycle, state, wal, cluster, requests, events, raft_driver, installer)
+    return Member(host, lifecycle, state, wal, cluster, requests, events, raft_driver, installer, leases)
 
 
 def _build_state(

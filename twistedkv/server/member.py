@@ -18,6 +18,7 @@ from twistedkv.server.core.events import MemberEvents
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.raftdriver import RaftDriver
+from twistedkv.server.lease.builder import LeaseParts
 from twistedkv.server.parts import ClusterParts, HostEnvironment, MemberWAL, RequestParts
 from twistedkv.server.persistence.database import MemberState
 
@@ -35,6 +36,7 @@ class Member:
     events: MemberEvents
     raft_driver: RaftDriver
     installer: SnapshotInstaller
+    leases: LeaseParts
 
     def __post_init__(self) -> None:
         self.config = self.host.config

@@ -153,6 +153,12 @@ class ApplyWait:
             deadline_s = self._clock.seconds() + self._timeout_s
             heappush(self._heap, _IndexWaiter(index, next(self._numbers), deadline_s, reached, fail))
 
+    def until_applied(self, index: int) -> Deferred[None]:
+        """Like :meth:`when_applied`, but returns a Deferred, which may be cancelled."""
+        done: Deferred[None] = Deferred()
+        self.when_applied(index, lambda: done.callback(None), done.errback)
+        return done
+
     def applied(self, index: int) -> None:
         """Run and remove the callbacks for all indexes up to ``index``."""
         heap = self._heap

@@ -58,15 +58,17 @@ class SimulatedNetwork:
         clock: the common clock.
         random: the source of randomness.
         observer: notified of all messages.
+        batches_leases: whether members announce that they take batches of lease queries.
     """
 
-    def __init__(self, clock: SimulatedClock, random: Random, observer: Observer) -> None:
+    def __init__(self, clock: SimulatedClock, random: Random, observer: Observer, batches_leases: bool) -> None:
         self.clock = clock
         self.random = random
         self.observer = observer
         self.note = observer.note
         self.damaged_snapshot_taken = observer.damaged_snapshot_taken
         self.quality = PERFECT
+        self.batches_leases = batches_leases
         self._ports: dict[int, SimulatedTransport] = {}  # of running processes
         self._cut: dict[tuple[int, int], float] = {}  # interrupted directions, and since when
         self._open_since_s: dict[tuple[int, int], float] = {}  # last repair of each connection; smaller id first
@@ -243,7 +245,7 @@ class SimulatedTransport:
 
     def version(self, member_id: int) -> PeerVersion:
         """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
-        return PeerVersion(3, 5, is_ours=True)
+        return PeerVersion(3, 5, is_ours=True, batches_leases=self._network.batches_leases)
 
     def send(self, messages: Sequence[Message]) -> None:
         """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""

@@ -20,7 +20,6 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.scheduling.slices import SliceSize
 from twistedkv.server.core import readmemory
-from twistedkv.server.lease.keys import LeaseKeys
 from twistedkv.server.tasks.background import peer_site
 from twistedkv.state.v2.auth import ENABLED
 from twistedkv.storage.backend import Bucket
@@ -247,7 +246,7 @@ class LeaseTests(SlicedCase):
         """The copy waits for the end of a revocation."""
         self.member.call("LeaseRevoke", pb.LeaseRevokeRequest(ID=1), "root")
         self.turns_until(lambda: self.member.applier.is_applying)
-        copying = Deferred.fromCoroutine(LeaseKeys(self.member.member).copy(1))
+        copying = Deferred.fromCoroutine(self.member.member.leases.keys.copy(1))
         self.assertNoResult(copying)
         self.turns_until(lambda: copying.called)
         self.assertEqual(self.successResultOf(copying), [])
@@ -267,7 +266,7 @@ class LeaseTests(SlicedCase):
         member, copies = self.member.member, []
         member.requests.apply_wait.when_applied(
             self.member.applier.applied_index + 1,
-            lambda: copies.append(Deferred.fromCoroutine(LeaseKeys(member).copy(1))),
+            lambda: copies.append(Deferred.fromCoroutine(member.leases.keys.copy(1))),
             self.fail,
         )
         puts = [self.member.begin("Put", pb.PutRequest(key=key, lease=1), "root") for key in (b"x", b"y", b"z")]
@@ -282,19 +281,16 @@ class LeaseTests(SlicedCase):
             asking.leave()
             self.assertIsInstance(self.answer(self.member.call("Put", pb.PutRequest(key=b"k"), "root")), pb.PutResponse)
 
-    def test_a_follower_lists_the_keys_of_the_leader(self) -> None:
-        """A follower lists the leader's keys of a lease. Its permission check covers keys that it does not know yet."""
+    def test_a_follower_lists_and_checks_the_keys_in_slices(self) -> None:
+        """Only the TTL comes from the leader. The follower has the keys itself, and checks the permission for each."""
         leader = ServingMember(started(2))
         self.addCleanup(leader.stop)
         leader.answer("LeaseGrant", pb.LeaseGrantRequest(ID=1, TTL=60))
-        keys = [b"b%d" % number * 200 for number in range(10)]
-        for key in keys:
-            leader.answer("Put", pb.PutRequest(key=key, lease=1))
         self.member.follow(2)
         self.member.peers.sites[2] = peer_site(leader.member, leader.reconfiguration).answer
         self.member.confirm()
-        self.assertEqual(sorted(self.answer(self.time_to_live(), 8).keys), keys)
-        self.assertIsInstance(self.answer(self.time_to_live("all")), PermissionDeniedError)
+        self.assertEqual(sorted(self.answer(self.time_to_live(), 40).keys), sorted(self.keys))
+        self.assertIsInstance(self.answer(self.time_to_live("most")), PermissionDeniedError)
 
     def test_leases_are_listed_in_slices(self) -> None:
         """Leases are listed in slices, and sorted by expiry."""

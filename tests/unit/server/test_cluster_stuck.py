@@ -19,7 +19,6 @@ from twistedkv.raft import state
 from twistedkv.raft.messages import Role
 from twistedkv.scheduling.slices import SliceSize
 from twistedkv.server.core import proposals, reads
-from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.membership.transfer import hand_over, transfer
 from twistedkv.server.persistence import database, walcompaction, walwriter, writebehind
 from twistedkv.storage.backend import DatabaseUnavailableError
@@ -119,7 +118,7 @@ class LeaderTests(StuckCase):
         old, other, _ = self.started()
         self.grant(old, 1, 3)
         self.grant(old, 2, 600)
-        primary = PrimaryLessor(old.member)
+        primary = old.member.leases.primary
         self.hang_disk(old)
         self.assert_replaced(old, 3 + HANDOVER_S)
         self.assertNotIn(1, other.member.state.applier.lessor)
@@ -231,7 +230,7 @@ class SeveralTests(StuckCase):
         self.run_for(30)
         self.assertEqual((self.terms(), leader.member.is_leader), (terms, True))
         self.assertTrue(leader.member.has_usable_leader)
-        primary = PrimaryLessor(leader.member)
+        primary = leader.member.leases.primary
         renewal = Deferred.fromCoroutine(primary.renew(1))
         self.run_for(0.1)
         self.assertEqual(self.successResultOf(renewal), 600)

@@ -15,7 +15,6 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeRemoveNode
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.server.core import proposals
-from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.member import Member
 from twistedkv.server.persistence import database as persistence
 from twistedkv.storage.backend import BackendError, pack
@@ -62,7 +61,8 @@ class SeamTests(MemberCase):
         disk = self.station.slow_disk()
         self.station.put(b"k")
         self.clock.advance(0)
-        asked = Deferred.fromCoroutine(PrimaryLessor(member).time_to_live(7, keys=False))
+        asked = Deferred.fromCoroutine(member.leases.forward.time_to_live(7, catch_up=True))
+        self.clock.advance(0)
         self.failureResultOf(asked, LeaseNotFoundError)
         disk.release()
 
@@ -119,6 +119,7 @@ class SeamTests(MemberCase):
     def test_until_leader_is_cancelled_during_a_change(self) -> None:
         """A cancelled ``until_leader`` does not fire, even if it is cancelled during the same change of leader."""
         member = self.station.open(self.clock, NoPeers)
+        observers = list(member.leader_changes)
         told: list[str] = []
 
         def first(_: int) -> None:
@@ -132,7 +133,7 @@ class SeamTests(MemberCase):
         self.clock.advance(0)
         self.assertEqual(told, ["first"])
         self.failureResultOf(second, CancelledError)
-        self.assertEqual(member.leader_changes, [])
+        self.assertEqual(member.leader_changes, observers)
 
     def test_delayed_calls_end_with_the_member(self) -> None:
         """A delayed call runs once, and not after the member has stopped."""

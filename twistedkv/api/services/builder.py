@@ -28,9 +28,6 @@ from twistedkv.server.auth.passwords import PasswordHasher
 from twistedkv.server.auth.tokens import TokenProvider
 from twistedkv.server.diagnosis.backupverifier import BackupVerifier
 from twistedkv.server.diagnosis.links import LinkTester
-from twistedkv.server.lease.forward import LeaseForward
-from twistedkv.server.lease.keys import LeaseKeys
-from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.membership.transfer import transfer
@@ -76,9 +73,9 @@ def key_methods(
     lease = LeaseService(
         applier=applier,
         clock=requests.leases,
-        forward=LeaseForward(member, PrimaryLessor(member)),
+        forward=member.leases.forward,
         headers=headers,
-        keys=LeaseKeys(member),
+        keys=member.leases.keys,
         memory=requests.read_memory,
         new_id=requests.ids.next_lease,
         proposer=requests.proposer,

@@ -28,7 +28,6 @@ from twistedkv.scheduling.reactor import Reactor
 
 DIAL_TIMEOUT_S: Final = 5.0
 ANSWER_TIMEOUT_S: Final = 5.0  # The timeout of requests that a member can answer at once.
-MAX_IDLE_CONNECTIONS: Final = 4  # This many idle connections to a peer are kept for further requests.
 MAX_ANSWER_BYTES: Final = 256 << 20  # The longest answer is the list of a lease's keys.
 
 
@@ -250,7 +249,11 @@ class PersistentConnection:
 
 
 class ConnectionPool:
-    """The connections to one peer for requests, as many as there are concurrent requests."""
+    """The connections to one peer for requests, as many as there are concurrent requests.
+
+    They are all kept, because a new one costs two more round trips. The last one that was used is used first, so those
+    that are no longer needed stay idle until the peer closes them.
+    """
 
     def __init__(self, dialer: PeerDialer, urls: UrlPicker) -> None:
         self._dialer = dialer
@@ -265,10 +268,7 @@ class ConnectionPool:
 
         def over(result: Any) -> Any:
             self.busy.discard(connection)
-            if len(self._idle) < MAX_IDLE_CONNECTIONS:
-                self._idle.append(connection)
-            else:
-                connection.close()
+            self._idle.append(connection)
             return result
 
         return connection.ask(request, timeout_s).addBoth(over)

@@ -30,6 +30,11 @@ LEVEL_FIELD: Final = "X-Twistedkv-Feature-Level"  # See twistedkv.state.cluster.
 CRC_FIELD: Final = "X-Twistedkv-Crc32c"
 # The value is 1 or 0. etcd and release 0.1 do not send this field.
 HASHES_FIELD: Final = "X-Twistedkv-Ignores-Compaction-Hashes"
+# The extensions of etcd's protocol that the sender supports, separated by commas. Unlike a feature level, they are not
+# stored, so they do not prevent a rollback. etcd and releases before 1.2 do not send this field.
+EXTENSIONS_FIELD: Final = "X-Twistedkv-Extensions"
+LEASE_BATCHES: Final = "lease-batches"  # See twistedkv.server.lease.
+OWN_EXTENSIONS: Final = LEASE_BATCHES
 INCOMPATIBLE: Final = "incompatible version"
 CLUSTER_ID_MISMATCH: Final = "cluster ID mismatch"
 HOW_TO_JOIN: Final = (  # This advice is for a member that has bootstrapped its own cluster by mistake.
@@ -62,7 +67,8 @@ class PeerIdentity:
         """A request that asks the member ``to`` to open a stream to us."""
         path = f"{STREAM_PATH}{kind.value}/{self.member_id:x}"
         hashes = f"{HASHES_FIELD}: 1\r\n" if self.ignores_hashes else ""
-        return _head("GET", path, url, f"{self.fields()}X-Raft-To: {to:x}\r\n{hashes}")
+        extensions = f"{EXTENSIONS_FIELD}: {OWN_EXTENSIONS}\r\n"
+        return _head("GET", path, url, f"{self.fields()}X-Raft-To: {to:x}\r\n{hashes}{extensions}")
 
     def post_request(self, message: bytes, url: MemberURL) -> bytes:
         """A request that delivers one encoded raftpb.Message."""
@@ -133,7 +139,14 @@ def sender_urls(fields: Mapping[str, str]) -> Sequence[str]:
 def sender_version(fields: Mapping[str, str]) -> PeerVersion:
     """The sender's version. If the header is missing it is older than any supported version."""
     major, minor = major_minor(fields.get("x-server-version", _NO_VERSION)) or (0, 0)
-    return PeerVersion(major, minor, LEVEL_FIELD.lower() in fields, fields.get(HASHES_FIELD.lower()) == "1")
+    extensions = {name.strip() for name in fields.get(EXTENSIONS_FIELD.lower(), "").split(",")}
+    return PeerVersion(
+        major,
+        minor,
+        is_ours=LEVEL_FIELD.lower() in fields,
+        ignores_hashes=fields.get(HASHES_FIELD.lower()) == "1",
+        batches_leases=LEASE_BATCHES in extensions,
+    )
 
 
 def _head(method: str, path: str, url: MemberURL, fields: str) -> bytes:

@@ -22,6 +22,7 @@ class PeerVersion(NamedTuple):
     minor: int
     is_ours: bool = False  # Whether the member runs twistedkv, in a later release than the first.
     ignores_hashes: bool = False  # Whether it says that it does not compare the hashes of compactions.
+    batches_leases: bool = False  # Whether it says that it answers messages of the type LEASE_QUERIES.
 
 
 class PeerReply(NamedTuple):

@@ -27,7 +27,7 @@ from twistedkv.protocols.sockets.reasons import connection_reason
 from twistedkv.raft.messages import Message, MessageType
 
 PROBE_INTERVAL_S: Final = 4.0  # etcd rafthttp/transport.go, ConnReadTimeout - time.Second
-MAX_REQUESTS: Final = 64  # The limit for concurrent requests to one peer, each of which has its own connection.
+MAX_REQUESTS: Final = 128  # The limit for concurrent requests to one peer, each of which has its own connection.
 CLOCK_DRIFT_WARNING_S: Final = 1.0  # etcd rafthttp/probing_status.go, clock difference
 
 _log = Logger()

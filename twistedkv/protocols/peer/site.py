@@ -34,6 +34,7 @@ from twistedkv.protocols.peer.context import PeerContext
 from twistedkv.protocols.peer.identity import (
     CLUSTER_ID_MISMATCH,
     CRC_FIELD,
+    EXTENSIONS_FIELD,
     HASHES_FIELD,
     HOW_TO_JOIN,
     INCOMPATIBLE,
@@ -41,6 +42,7 @@ from twistedkv.protocols.peer.identity import (
     LEASES_PATH,
     LEVEL_FIELD,
     MEMBERS_PATH,
+    OWN_EXTENSIONS,
     PIPELINE_PATH,
     PROBING_PATH,
     SNAPSHOT_PATH,
@@ -136,6 +138,7 @@ class PeerPortSite:
                 (b"X-Server-Version", identity.version.encode("latin-1")),
                 (LEVEL_FIELD.encode(), b"%d" % OWN_LEVEL),
                 (HASHES_FIELD.encode(), b"%d" % identity.ignores_hashes),
+                (EXTENSIONS_FIELD.encode(), OWN_EXTENSIONS.encode()),
             ]
         if route_path in _RAFT_PATHS:
             refusal = identity.refusal(fields)

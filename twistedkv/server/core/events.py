@@ -63,6 +63,7 @@ class MemberEvents:
         # Called after each change of leader, role or members, and when this member or its WAL stops or resumes work.
         self.leader_changes: list[Callable[[], None]] = []
         self._batch_observers: list[Callable[[], None]] = []
+        self._tick_observers: list[Callable[[], None]] = []
         self._was_unavailable = False
         self._was_stuck = StuckReason.NO
         self._is_emptying = False
@@ -91,6 +92,10 @@ class MemberEvents:
         """Call ``observer`` after each applied batch, while the log has it. Returns a function that unsubscribes it."""
         self._batch_observers.append(observer)
         return partial(self._batch_observers.remove, observer)
+
+    def observe_ticks(self, observer: Callable[[], None]) -> None:
+        """Call ``observer`` once per heartbeat interval, until the member stops."""
+        self._tick_observers.append(observer)
 
     @property
     def term(self) -> int:
@@ -123,6 +128,8 @@ class MemberEvents:
             self.proposals.expire()
             self.reads.expire()
             self.apply_wait.expire()
+            for observe in self._tick_observers:
+                observe()
         if self.wal_writer.unavailable is not self._was_unavailable or self.node.stuck is not self._was_stuck:
             self._was_stuck = self.node.stuck
             self._was_unavailable = self.wal_writer.unavailable

@@ -8,7 +8,7 @@ the same changes in the same order.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from twisted.logger import Logger
@@ -49,6 +49,7 @@ class Replicator:
     def __post_init__(self) -> None:
         self.committed = self.applier.membership.copy()
         self._recently_served: set[int] = set()  # Voters that have asked this learner for its state.
+        self._routes: dict[MessageType, Callable[[Message], None]] = {}
 
     def connect(
         self, peers: PeerTransport, forwarded: ForwardedProposals, release: ReportedRelease, outgoing: OutgoingSnapshots
@@ -58,6 +59,10 @@ class Replicator:
         self._peers = peers
         self._release = release
         self._outgoing = outgoing
+
+    def route(self, kind: MessageType, receive: Callable[[Message], None]) -> None:
+        """Pass the messages of a type that is not for Raft to ``receive``. Call this before :meth:`start`."""
+        self._routes[kind] = receive
 
     def start(self) -> None:
         """Add all other members to the transport."""
@@ -139,10 +144,14 @@ class Replicator:
         self.lifecycle.drive_now()
 
     def _step(self, message: Message) -> None:
-        if self.lifecycle.stopped or (self.ownership is not None and not self.ownership.is_certain):
+        if self.lifecycle.stopped:
             return
         try:
-            if message.type is MessageType.PROPOSE:
+            if message.type in self._routes:
+                self._routes[message.type](message)
+            elif self.ownership is not None and not self.ownership.is_certain:
+                pass  # Another process may have taken over the WAL, so this Raft node must not act.
+            elif message.type is MessageType.PROPOSE:
                 self.forwarded.add(message)
             elif learnersnapshot.is_request(message):
                 self._share_state(message)

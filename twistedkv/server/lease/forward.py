@@ -1,70 +1,84 @@
-"""Forwards lease renewals and TTL queries to the leader's peer port, because only the leader tracks lease expiry.
+"""Forwards lease renewals and TTL queries to the leader, because only the leader tracks lease expiry.
 
-They do not go through the log. Failed requests are retried, also with a new leader, until the request timeout; renewing
-twice does no harm. The number of concurrent requests is limited, so that a few persistent connections suffice. A slow
-request, typically for an expired lease that is about to be revoked, does not count towards the smaller limit, so it
-does not delay requests for other leases.
+They do not go through the log. The queries of one reactor turn form a batch, which is sent without waiting for the
+answers to earlier ones. A query is repeated until the request timeout: if the leader changes, if it cannot answer yet,
+or if no answer arrives. Renewing twice does no harm.
 
-Source: etcd ``server/etcdserver/v3_server.go`` (LeaseRenew, LeaseTimeToLive, waitLeader) and
-``server/lease/leasehttp/http.go``.
+Source: etcd ``server/etcdserver/v3_server.go`` (LeaseRenew, LeaseTimeToLive, waitLeader).
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import suppress
-from functools import partial
-from typing import Any, Final, TypeVar
+from collections import OrderedDict
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import takewhile
+from math import inf
+from typing import Final
 
 from google.protobuf.message import DecodeError
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import Deferred, fail
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.task import deferLater
 from twisted.logger import Logger
-from twisted.python.failure import Failure
 
-from twistedkv.errors import LeaseNotFoundError, NoLeaderError, RequestTimeoutError, StoppedError
-from twistedkv.pb.lease_pb2 import LeaseInternalRequest
-from twistedkv.pb.rpc_pb2 import (
-    LeaseKeepAliveRequest,
-    LeaseKeepAliveResponse,
-    LeaseTimeToLiveRequest,
-)
-from twistedkv.protocols.peer.identity import LEASES_INTERNAL_PATH, LEASES_PATH
-from twistedkv.protocols.peer.interfaces import PeerReply
-from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.lease.primary import NotPrimaryError, PrimaryLessor
-from twistedkv.server.lease.timetolive import TimeToLive, decode_internal
-from twistedkv.server.member import Member
+from twistedkv.errors import KVError, LeaseNotFoundError, NoLeaderError, RequestTimeoutError, StoppedError
+from twistedkv.pb.lease_pb2 import LeaseAnswer, LeaseAnswers, LeaseQueries, LeaseQuery
+from twistedkv.protocols.peer.interfaces import PeerTransport
+from twistedkv.raft.messages import Message, MessageType
+from twistedkv.raft.node import RaftNode
+from twistedkv.server.core.lifecycle import Lifecycle
+from twistedkv.server.core.reads import ReadIndexQueue
+from twistedkv.server.lease.peerclient import post_query
+from twistedkv.server.lease.primary import PrimaryLessor
+from twistedkv.server.lease.responder import LeaseResponder
+from twistedkv.server.lease.timetolive import TimeToLive
+from twistedkv.server.waiters import ApplyWait
 
-PROTOBUF: Final = "application/protobuf"
-NOT_FOUND: Final = b"lease not found"  # etcd lessor.go, ErrLeaseNotFound
-
-RETRY_S: Final = 0.05  # The pause between attempts (etcd v3_server.go, LeaseRenew).
-# The limit on concurrent requests, not counting slow ones. It equals the number of kept connections (KEPT_ASKERS).
-MAX_FAST: Final = 4
-SLOW_S: Final = 0.1
-# The limit on concurrent requests, including slow ones. It is less than MAX_ASKING, which also covers other requests.
-MAX_ALL: Final = 48
-
-T = TypeVar("T")
+# The limit on concurrent requests to a leader that takes no batches, which allows 960 a second at a round-trip time of
+# 100 ms. Each needs a connection, and the limit leaves some of the link's MAX_REQUESTS for other requests.
+MAX_POSTS: Final = 96
 
 _log = Logger()
 
 
-class LeaseForward:
-    """Renews leases and queries their TTL on any member, by forwarding to the leader if necessary."""
+@dataclass(slots=True, eq=False)
+class _PendingQuery:
+    query: LeaseQuery
+    answer: Deferred[LeaseAnswer]
+    deadline_s: float
+    repeat_s: float = inf  # When to send the query again. It is infinite while the query cannot have been lost.
 
-    def __init__(self, member: Member, primary: PrimaryLessor) -> None:
-        self._me, self._peers = member.cluster.member_id, member.cluster.peers
-        self._node, self._until_leader = member.wal.node, member.until_leader
-        self._lifecycle, self._clock = member.lifecycle, member.reactor
-        self._timeout_s = member.requests.timeout_s
-        self._primary = primary
-        self._slicer = member.host.slicer
-        self._limit = RequestLimit(member.reactor)
-        self.renew_at_once = primary.renew_at_once
+
+@dataclass(kw_only=True, eq=False)
+class LeaseForward:
+    """Renews leases and queries their TTL on any member, by forwarding to the leader if necessary.
+
+    Args:
+        responder: answers while this member leads.
+        new_id: creates IDs that are not repeated after a restart, because answers to an earlier process may arrive.
+        resend_s: a message without an answer after this time counts as lost.
+    """
+
+    node: RaftNode
+    peers: PeerTransport
+    primary: PrimaryLessor
+    responder: LeaseResponder
+    reads: ReadIndexQueue
+    apply_wait: ApplyWait
+    new_id: Callable[[], int]
+    clock: IReactorTime
+    timeout_s: float
+    resend_s: float
+    lifecycle: Lifecycle
+
+    def __post_init__(self) -> None:
+        self.renew_at_once = self.primary.renew_at_once
+        # The keys of all three are request IDs.
+        self._pending: dict[int, _PendingQuery] = {}  # All queries without a result, by ascending deadline.
+        self._unsent: OrderedDict[int, _PendingQuery] = OrderedDict()
+        self._posts: dict[int, Deferred[LeaseAnswer]] = {}  # The HTTP requests in progress.
+        self._leader = 0  # The leader at the last call of check_leader().
+        self._is_send_scheduled = False
 
     def renew(self, lease_id: int) -> Deferred[int]:
         """Renew a lease at the leader; fires with its TTL. Cancelling stops further attempts.
@@ -72,157 +86,136 @@ class LeaseForward:
         Fails with :class:`LeaseNotFoundError`. It may also fail with :class:`NoLeaderError`,
         :class:`RequestTimeoutError` or :class:`StoppedError`; then the lease may or may not have been renewed.
         """
-        body = LeaseKeepAliveRequest(ID=lease_id).SerializeToString()
-        return self._at_primary(
-            lambda: self._primary.renew(lease_id), LEASES_PATH, body, partial(_renewed, lease_id=lease_id)
-        )
+        return self._ask(lease_id, renew=True).addCallback(lambda answer: answer.TTL)
 
-    def time_to_live(self, lease_id: int, keys: bool) -> Deferred[TimeToLive]:
-        """The remaining TTL of a lease. Fails as :meth:`renew` does.
+    async def time_to_live(self, lease_id: int, *, catch_up: bool) -> TimeToLive:
+        """The remaining TTL of a lease, without its keys. Fails as :meth:`renew` does.
 
         Args:
-            keys: whether to include the attached keys.
+            catch_up: also wait until this member has applied all entries that the leader had applied.
         """
-        request = LeaseTimeToLiveRequest(ID=lease_id, keys=keys)
-        body = LeaseInternalRequest(LeaseTimeToLiveRequest=request).SerializeToString()
-        return self._at_primary(
-            lambda: self._primary.time_to_live(lease_id, keys),
-            LEASES_INTERNAL_PATH,
-            body,
-            partial(_described, lease_id=lease_id, slicer=self._slicer),
-        )
+        answer = await self._ask(lease_id, renew=False)
+        if catch_up and answer.applied_index:
+            await self.apply_wait.until_applied(answer.applied_index)
+        elif catch_up:  # The response to an HTTP request has no index.
+            await self.reads.until_readable()
+        return TimeToLive(lease_id, answer.TTL, answer.grantedTTL, [])
 
-    def _at_primary(
-        self, here: Callable[[], Coroutine[Any, Any, T]], path: str, body: bytes, read: Callable[[bytes], Awaitable[T]]
-    ) -> Deferred[T]:
-        """Get the result from the current leader; retry if it fails or changes, until the request timeout.
+    def _ask(self, lease_id: int, *, renew: bool) -> Deferred[LeaseAnswer]:
+        if self.lifecycle.stopped:
+            return fail(StoppedError())
+        request_id = self.new_id()
+        answer: Deferred[LeaseAnswer] = Deferred(lambda _: self._forget(request_id))
+        query = LeaseQuery(request_id=request_id, ID=lease_id, renew=renew)
+        self._pending[request_id] = pending = _PendingQuery(query, answer, self.clock.seconds() + self.timeout_s)
+        self._enqueue(pending)
+        return answer
 
-        Args:
-            here: gets the result if this member leads.
-            read: decodes the response if another member leads; raises ValueError if it is invalid.
-        """
+    # --- called by the member ------------------------------------------------------------------------
 
-        def too_late(_: Any, timeout_s: float) -> Failure:
-            return Failure(RequestTimeoutError() if self._node.leader else NoLeaderError())
-
-        attempts = Deferred.fromCoroutine(self._attempts(here, path, body, read))
-        return attempts.addTimeout(self._timeout_s, self._clock, too_late)
-
-    async def _attempts(
-        self, here: Callable[[], Coroutine[Any, Any, T]], path: str, body: bytes, read: Callable[[bytes], Awaitable[T]]
-    ) -> T:
-        while not self._lifecycle.stopped:
-            leader = self._node.leader
-            if not leader:
-                await self._until_leader(bool)
-            elif leader == self._me:
-                with suppress(NotPrimaryError):  # This member may have just been elected, and not be ready yet.
-                    return await here()
-            else:
-                reply = await self._limit.ask(partial(self._ask, leader, path, body))
-                if reply is not None:
-                    try:
-                        return await _content(reply, read)
-                    except ValueError as error:
-                        _log.debug("lease request to leader {leader:x} failed: {error}", leader=leader, error=error)
-            if self._node.leader == leader and not self._lifecycle.stopped:
-                await deferLater(self._clock, RETRY_S)
-        raise StoppedError
-
-    def _ask(self, leader: int, path: str, body: bytes) -> Deferred[PeerReply | None]:
-        """Send a request to the leader. Fires with None if there is no response, or if the leader changes first."""
-        asked = self._peers.ask(leader, "POST", path, body, (("Content-Type", PROTOBUF),), self._timeout_s)
-        changed = self._until_leader(lambda now: now != leader)
-        changed.addCallbacks(lambda _: asked.cancel(), lambda _: None)
-
-        def ended(reply: PeerReply | Failure) -> PeerReply | Failure | None:
-            changed.cancel()
-            if not isinstance(reply, Failure) or (reply.check(CancelledError) and self._node.leader == leader):
-                return reply
-            _log.debug("no response from {leader:x}: {reason}", leader=leader, reason=reply.getErrorMessage())
-            return None
-
-        return asked.addBoth(ended)
-
-
-class RequestLimit:
-    """Limits the number of concurrent requests, and queues the others."""
-
-    def __init__(self, reactor: IReactorTime) -> None:
-        self._reactor = reactor
-        self._fast = 0
-        self._all = 0
-        self._waiting: deque[Deferred[None]] = deque()
-        self._admitting = False
-
-    async def ask(self, question: Callable[[], Deferred[T]]) -> T:
-        """Send a request as soon as the limits allow it, in order; returns its response."""
-        if not self._has_room:
-            turn: Deferred[None] = Deferred(self._waiting.remove)
-            self._waiting.append(turn)
-            await turn
-        else:
-            self._enter()
-        slow = self._reactor.callLater(SLOW_S, self._make_room)
+    def received(self, message: Message) -> None:
+        """Process a message of the type LEASE_ANSWERS."""
         try:
-            return await question()
-        finally:
-            self._all -= 1
-            if slow.active():
-                slow.cancel()
-                self._make_room()
-            else:
-                self._admit()
+            answers = LeaseAnswers.FromString(message.context).answers
+        except DecodeError:
+            _log.warn("ignored malformed lease answers from {member:x}", member=message.sender)
+        else:
+            self._answered(answers)
 
-    @property
-    def _has_room(self) -> bool:
-        return self._fast < MAX_FAST and self._all < MAX_ALL
+    def tick(self) -> None:
+        """Fail the queries that have timed out, and repeat those that were refused or may have been lost."""
+        now_s = self.clock.seconds()
+        for pending in list(takewhile(lambda pending: pending.deadline_s <= now_s, self._pending.values())):
+            self._finish(pending.query.request_id, RequestTimeoutError() if self.node.leader else NoLeaderError())
+        for pending in self._pending.values():
+            if pending.repeat_s <= now_s:
+                self._enqueue(pending)
+        self._schedule_send()
 
-    def _enter(self) -> None:
-        self._fast += 1
-        self._all += 1
+    def check_leader(self) -> None:
+        """If the leader has changed, send all queries to the new one."""
+        if self.node.leader != self._leader:
+            self._leader = self.node.leader
+            for post in list(self._posts.values()):
+                post.cancel()
+            self._unsent.clear()  # The oldest queries go first.
+            for pending in self._pending.values():
+                self._enqueue(pending)
 
-    def _make_room(self) -> None:
-        """Let the next requests start, because a request has become slow or has ended."""
-        self._fast -= 1
-        self._admit()
+    def stop(self) -> None:
+        """Fail all queries."""
+        for request_id in list(self._pending):
+            self._finish(request_id, StoppedError())
 
-    def _admit(self) -> None:
-        if self._admitting:
-            return  # A request that has ended immediately has re-entered this method.
-        self._admitting = True
-        while self._waiting and self._has_room:
-            self._enter()
-            self._waiting.popleft().callback(None)
-        self._admitting = False
+    # --- sending -------------------------------------------------------------------------------------
 
+    def _enqueue(self, pending: _PendingQuery) -> None:
+        pending.repeat_s = inf
+        self._unsent[pending.query.request_id] = pending
+        self._schedule_send()
 
-async def _content(reply: PeerReply, read: Callable[[bytes], Awaitable[T]]) -> T:
-    """Decode a response.
+    def _schedule_send(self) -> None:
+        if self._unsent and not self._is_send_scheduled and not self.lifecycle.stopped:
+            self._is_send_scheduled = True
+            self.lifecycle.later(0, self._send)
 
-    Raises:
-        LeaseNotFoundError: the leader does not know the lease.
-        ValueError: the response is invalid.
-    """
-    if reply.status == 404 and reply.body.strip() == NOT_FOUND:  # A 404 for an unknown path has a different body.
-        raise LeaseNotFoundError
-    if reply.status != 200:
-        raise ValueError(f"status {reply.status} {reply.text}")
-    try:
-        return await read(reply.body)
-    except DecodeError as error:
-        raise ValueError("not a lease response") from error
+    def _send(self) -> None:
+        self._is_send_scheduled = False
+        me, leader = self.node.config.id, self._leader
+        if not leader or not self._unsent:
+            return
+        if leader == me:
+            self.responder.answer(self._take_batch(repeat_s=inf), self._answered)
+        elif (version := self.peers.version(leader)) is None:
+            return  # The leader is not connected. The next tick checks again.
+        elif version.batches_leases:
+            queries = self._take_batch(repeat_s=self.clock.seconds() + self.resend_s)
+            context = LeaseQueries(queries=queries).SerializeToString()
+            self.peers.send([Message(MessageType.LEASE_QUERIES, leader, me, context=context)])
+        else:
+            while self._unsent and len(self._posts) < MAX_POSTS:
+                self._post(leader, self._unsent.popitem(last=False)[1].query)
 
+    def _take_batch(self, repeat_s: float) -> list[LeaseQuery]:
+        batch, self._unsent = self._unsent.values(), OrderedDict()
+        for pending in batch:
+            pending.repeat_s = repeat_s
+        return [pending.query for pending in batch]
 
-async def _renewed(body: bytes, lease_id: int) -> int:
-    response = LeaseKeepAliveResponse.FromString(body)
-    if lease_id != response.ID:
-        raise ValueError("the response is for another lease")
-    return response.TTL
+    def _post(self, leader: int, query: LeaseQuery) -> None:
+        def ended(answer: LeaseAnswer) -> None:
+            del self._posts[query.request_id]
+            self._answered([answer])
+            self._schedule_send()
 
+        if query.request_id not in self._posts:  # A late RETRY from a former leader may have queued it again.
+            self._posts[query.request_id] = post = post_query(self.peers, leader, query, self.timeout_s)
+            post.addCallback(ended)
 
-async def _described(body: bytes, lease_id: int, slicer: Slicer) -> TimeToLive:
-    response = await slicer.run(decode_internal(body, slicer.size))
-    if lease_id != response.ID:
-        raise ValueError("the response is for another lease")
-    return response
+    # --- results -------------------------------------------------------------------------------------
+
+    def _answered(self, answers: Sequence[LeaseAnswer]) -> None:
+        for answer in answers:
+            request_id, status = answer.request_id, answer.status
+            if status == LeaseAnswer.FOUND:
+                self._finish(request_id, answer)
+            elif status == LeaseAnswer.NOT_FOUND:
+                self._finish(request_id, LeaseNotFoundError())
+            elif request_id in self._pending:
+                self._pending[request_id].repeat_s = -inf  # The next tick repeats it.
+
+    def _finish(self, request_id: int, result: LeaseAnswer | KVError) -> None:
+        pending = self._pending.get(request_id)
+        if pending is None:
+            return  # The query was cancelled, has timed out, or was answered twice.
+        self._forget(request_id)
+        if isinstance(result, KVError):
+            pending.answer.errback(result)
+        else:
+            pending.answer.callback(result)
+
+    def _forget(self, request_id: int) -> None:
+        del self._pending[request_id]
+        self._unsent.pop(request_id, None)
+        if request_id in self._posts:
+            self._posts[request_id].cancel()

@@ -9,7 +9,8 @@ from typing import Final
 from twisted.internet.defer import Deferred
 
 from twistedkv.scheduling.slices import Steps
-from twistedkv.server.member import Member
+from twistedkv.scheduling.turns import Slicer
+from twistedkv.server.core.applyqueue import ApplyQueue
 
 _KEYS_PER_ITEM: Final = 20  # Copying this many keys counts as one item of a slice.
 
@@ -17,9 +18,9 @@ _KEYS_PER_ITEM: Final = 20  # Copying this many keys counts as one item of a sli
 class LeaseKeys:
     """Copies the keys of leases. A set cannot be read in slices while it changes, so log entries wait for the copy."""
 
-    def __init__(self, member: Member) -> None:
-        self._applier, self._queue = member.state.applier, member.raft_driver.apply_queue
-        self._slicer = member.host.slicer
+    def __init__(self, queue: ApplyQueue, slicer: Slicer) -> None:
+        self._applier, self._queue = queue.applier, queue
+        self._slicer = slicer
 
     async def copy(self, lease_id: int) -> list[bytes]:
         """Copy the keys of a lease as they are between two log entries. The list is empty if there is no such lease."""
@@ -32,6 +33,12 @@ class LeaseKeys:
             return await self._slicer.run(_copy(iter(self._keys(lease_id)), limit))
         finally:
             copied.callback(None)
+
+    async def copy_existing(self, lease_id: int) -> list[bytes]:
+        """Like :meth:`copy`, but raises LeaseNotFoundError if the lease does not exist when its keys are copied."""
+        keys = await self.copy(lease_id)
+        self._applier.lessor.get(lease_id)
+        return keys
 
     def _keys(self, lease_id: int) -> set[bytes] | frozenset[bytes]:
         lessor = self._applier.lessor

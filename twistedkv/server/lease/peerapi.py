@@ -1,4 +1,4 @@
-"""Handles lease renewals and TTL queries that other members forward to the leader's peer port.
+"""Answers lease renewals and TTL queries that members of etcd and of releases before 1.2 post to the peer port.
 
 Status codes and texts are etcd's (``server/lease/leasehttp/http.go``), because its members compare them. A member that
 does not lead refuses both requests, because it does not know when leases expire.
@@ -18,7 +18,8 @@ from twistedkv.pb.lease_pb2 import LeaseInternalRequest
 from twistedkv.pb.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse
 from twistedkv.protocols.http import MEASURED_BYTES, CompleteResponse, HeaderFields, error_text
 from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.lease.forward import NOT_FOUND, PROTOBUF
+from twistedkv.server.lease.keys import LeaseKeys
+from twistedkv.server.lease.peerclient import NOT_FOUND, PROTOBUF
 from twistedkv.server.lease.primary import NotPrimaryError, PrimaryLessor
 from twistedkv.server.peersite import PeerRequest
 
@@ -34,8 +35,9 @@ _UNKNOWN: Final = error_text(404, NOT_FOUND.decode())
 class LeaseSite:
     """Handles POST requests to ``/leases`` and ``/leases/internal``."""
 
-    def __init__(self, primary: PrimaryLessor, reactor: IReactorTime, slicer: Slicer) -> None:
+    def __init__(self, primary: PrimaryLessor, keys: LeaseKeys, reactor: IReactorTime, slicer: Slicer) -> None:
         self._primary = primary
+        self._keys = keys
         self._reactor = reactor
         self._slicer = slicer
 
@@ -60,7 +62,9 @@ class LeaseSite:
             raise DecodeError("the request is empty")  # etcd 3.5 closes the connection instead.
         request = internal.LeaseTimeToLiveRequest
         await self._caught_up()
-        remaining = await self._primary.time_to_live(request.ID, request.keys)
+        remaining = self._primary.time_to_live(request.ID)
+        if request.keys:
+            remaining = remaining._replace(keys=await self._keys.copy_existing(request.ID))
         return await self._slicer.run(remaining.encode_internal(self._slicer.size))
 
     def _caught_up(self, renewed: int | None = None) -> Deferred[None]:

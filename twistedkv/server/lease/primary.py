@@ -18,10 +18,11 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from twistedkv.errors import KVError, LeaderChangedError
+from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.deferreds import DeferredGroup
-from twistedkv.server.lease.keys import LeaseKeys
 from twistedkv.server.lease.timetolive import TimeToLive
-from twistedkv.server.member import Member
+from twistedkv.server.parts import RequestParts
+from twistedkv.state.apply import Applier
 
 
 class NotPrimaryError(Exception):
@@ -34,14 +35,17 @@ class NotPrimaryError(Exception):
 class PrimaryLessor:
     """Handles lease requests while this member leads."""
 
-    def __init__(self, member: Member) -> None:
-        node, requests = member.wal.node, member.requests
-        self._node, self._raft_log, self._applier = node, node.log, member.state.applier
+    def __init__(self, node: RaftNode, applier: Applier, requests: RequestParts) -> None:
+        self._node, self._raft_log, self._applier = node, node.log, applier
         self._leases, self._reads, self._apply_wait = requests.leases, requests.reads, requests.apply_wait
-        self._keys = LeaseKeys(member)
         self._asking = False  # Whether a quorum is being asked to confirm this leader.
         self._waiting = DeferredGroup[None]()  # Requests that check their condition again when they are fired.
         self._leases.changes.append(lambda: self._waiting.fire(None))
+
+    def tick(self) -> None:
+        """Keep the leadership confirmed while there are leases, so that a request does not wait for the quorum."""
+        if self._leases.leading and self._applier.lessor and self._leases.wants_confirmation:
+            self._ask_quorum()
 
     def renew_at_once(self, lease_id: int) -> int | None:
         """Renew a lease if that needs no waiting; returns its TTL, or None if :meth:`renew` is needed.
@@ -66,21 +70,19 @@ class PrimaryLessor:
                 return ttl_s
             await self._leases.when_revoked(lease_id)
 
-    async def time_to_live(self, lease_id: int, keys: bool) -> TimeToLive:
-        """The remaining TTL of a lease.
-
-        Args:
-            keys: whether to include the attached keys.
+    def time_to_live(self, lease_id: int) -> TimeToLive:
+        """The remaining TTL of a lease, without its keys. Call this directly after :meth:`up_to_date`.
 
         Raises:
-            LeaseNotFoundError, NotPrimaryError, KVError: see :meth:`renew`.
+            LeaseNotFoundError: there is no such lease.
         """
-        await self.up_to_date()
         granted_s = self._applier.lessor.get(lease_id).ttl_s
         ttl_s = int(self._leases.remaining_s(lease_id))  # The TTL is rounded towards zero, as in Go.
-        found = await self._keys.copy(lease_id) if keys else []
-        self._applier.lessor.get(lease_id)  # This raises if the lease was revoked while the copy waited.
-        return TimeToLive(lease_id, ttl_s, granted_s, found)
+        return TimeToLive(lease_id, ttl_s, granted_s, [])
+
+    async def until_certain(self) -> None:
+        """Wait until this member is sure that it leads. Raises the same errors as :meth:`up_to_date`."""
+        await self._until_applied(0)
 
     async def up_to_date(self, renewed: int | None = None) -> None:
         """Wait until this member is sure that it leads, and has applied everything that is committed now.
@@ -133,7 +135,7 @@ class PrimaryLessor:
 
         def confirmed() -> None:
             self._asking = False
-            if self._node.term == term:  # In a later term, another leader has responded.
+            if self._node.term == term:  # An answer in a later term would confirm another leader.
                 self._leases.confirm(asked_s)
             self._waiting.fire(None)
 

@@ -1,16 +1,14 @@
-"""The answer to LeaseTimeToLive. It may have millions of keys, so it is encoded and decoded in slices."""
+"""The answer to LeaseTimeToLive. It may have millions of keys, so it is encoded in slices."""
 
 from __future__ import annotations
 
 from typing import Final, NamedTuple
 
 from twistedkv.pb.encode import varint
-from twistedkv.pb.fields import fields
 from twistedkv.pb.rpc_pb2 import LeaseTimeToLiveResponse
 from twistedkv.scheduling.slices import SliceSize, Steps, drained
 
 _RESPONSE: Final = 0x0A  # The tag of LeaseInternalResponse.LeaseTimeToLiveResponse.
-_KEY: Final = 0x2A  # The tag of LeaseTimeToLiveResponse.keys.
 _EMPTY_HEADER: Final = b"\x0a\x00"
 
 
@@ -43,25 +41,3 @@ class TimeToLive(NamedTuple):
         # The header must exist, even if empty: an etcd member fills it in for its client, and crashes without it.
         parts = yield from self.encode(_EMPTY_HEADER, size)
         return [bytes([_RESPONSE]) + varint(sum(map(len, parts))), *parts]
-
-
-def decode_internal(body: bytes, size: SliceSize) -> Steps[TimeToLive]:
-    """Decode a ``LeaseInternalResponse``.
-
-    Raises:
-        DecodeError: it is malformed.
-    """
-    response, keys = LeaseTimeToLiveResponse(), list[bytes]()
-    paused_at = 0
-    for outer, _, first, last in fields(body, 0, len(body)):
-        if outer != _RESPONSE:
-            continue
-        for count, (tag, start, value, end) in enumerate(fields(body, first, last), 1):
-            if tag == _KEY:
-                keys.append(body[value:end])
-            else:
-                response.MergeFromString(body[start:end])
-            if not count % size.items or end - paused_at >= size.bytes:
-                paused_at = end
-                yield
-    return TimeToLive(response.ID, response.TTL, response.grantedTTL, keys)

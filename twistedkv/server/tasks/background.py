@@ -20,7 +20,6 @@ from twistedkv.server.backup.store import BackupStore
 from twistedkv.server.backup.trust import TrustBackup
 from twistedkv.server.diagnosis.links import MEMBER_ID_PATH, answer_member_id
 from twistedkv.server.lease.peerapi import LeaseSite
-from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.member import Member
 from twistedkv.server.membership.peerapi import ClusterSite
 from twistedkv.server.membership.reconfiguration import PROMOTE_PATH, Reconfiguration
@@ -242,7 +241,7 @@ def peer_site(member: Member, reconfiguration: Reconfiguration) -> PeerSite:
         reads=member.requests.reads,
         cluster_id=cluster_id,
     )
-    leases = LeaseSite(PrimaryLessor(member), member.reactor, member.host.slicer)
+    leases = LeaseSite(member.leases.primary, member.leases.keys, member.reactor, member.host.slicer)
     site.add("POST", PROMOTE_PATH, cluster.promote)
     site.add("GET", "/downgrade/enabled", cluster.downgrade_enabled)
     site.add("POST", LEASES_PATH, leases.renew)

@@ -33,10 +33,10 @@ from twistedkv.pb.rpc_pb2 import (
     PutRequest,
 )
 from twistedkv.protocols.http import CompleteResponse
-from twistedkv.server.lease.forward import RETRY_S
 from twistedkv.server.tasks.background import peer_site
 
 LEADER = 0xB
+TICK_S = 0.1
 
 
 class LeaseServiceTestCase(SynchronousTestCase):
@@ -126,7 +126,7 @@ class LeaseServiceTests(LeaseServiceTestCase):
         call = self.member.call("LeaseTimeToLive", LeaseTimeToLiveRequest(ID=7))
         self.assertFalse(call.done)
         self.member.lead()
-        self.member.clock.advance(RETRY_S)
+        self.member.clock.advance(TICK_S)
         self.assertEqual(LeaseTimeToLiveResponse.FromString(call.sent[0]).TTL, 10)
 
 
@@ -160,7 +160,7 @@ class KeepAliveTests(LeaseServiceTestCase):
         self.assertEqual(self.time_to_live(7).TTL, -1)
 
     def test_an_ended_lease_waits_for_its_revocation(self) -> None:
-        """A late renewal gets TTL 0 once the lease is revoked, and delays those after it."""
+        """A late renewal gets TTL 0 once the lease is revoked. Later responses wait, and count that time."""
         self.grant(7, 5)
         self.grant(8, 60)
         disk = self.member.station.slow_disk()
@@ -174,7 +174,7 @@ class KeepAliveTests(LeaseServiceTestCase):
         self.member.clock.advance(0.5)
         disk.release()
         self.member.turn()
-        self.assertEqual(self.answers(call), [(7, 0), (8, 60), (7, 0)])
+        self.assertEqual(self.answers(call), [(7, 0), (8, 59), (7, 0)])
         self.assertTrue(call.done)
 
     def test_a_client_that_leaves_is_not_answered(self) -> None:
@@ -214,7 +214,7 @@ class KeepAliveTests(LeaseServiceTestCase):
         self.member.lose_leader()
         self.assertEqual(self.answers(call), [])
         self.member.lead()
-        self.member.clock.advance(RETRY_S)
+        self.member.clock.advance(TICK_S)
         self.assertEqual(self.answers(call), [(7, 5)])
 
 
@@ -228,6 +228,7 @@ class FollowerTests(LeaseServiceTestCase):
         for each in (self.leader, self.member):
             for lease_id, ttl_s in ((7, 10), (8, 5)):
                 each.answer("LeaseGrant", LeaseGrantRequest(ID=lease_id, TTL=ttl_s))
+            each.answer("Put", PutRequest(key=b"k", lease=7))
         self.member.follow(LEADER)
         self.site = peer_site(self.leader.member, self.leader.reconfiguration)
         self.member.peers.sites[LEADER] = self.answer
@@ -267,8 +268,7 @@ class FollowerTests(LeaseServiceTestCase):
         self.assertTrue(first.done)
 
     def test_time_to_live_is_the_leaders(self) -> None:
-        """Remaining TTL and keys come from the leader; an unknown lease has TTL -1."""
-        self.leader.answer("Put", PutRequest(key=b"k", lease=7))
+        """The remaining TTL comes from the leader; an unknown lease has TTL -1."""
         self.leader.clock.advance(2)
         self.member.confirm()
         found = self.time_to_live(7, keys=True)
@@ -276,9 +276,8 @@ class FollowerTests(LeaseServiceTestCase):
         self.assertEqual(self.time_to_live(99).TTL, -1)
         self.assertEqual(self.paths, ["/leases/internal"] * 2)
 
-    def test_the_leaders_keys_wait_for_the_leaders_permissions(self) -> None:
-        """A member that is behind does not return keys that were written after authentication was enabled."""
-        self.leader.answer("Put", PutRequest(key=b"secret", lease=7))
+    def test_keys_wait_for_the_leaders_permissions(self) -> None:
+        """A member that is behind does not return keys after authentication was enabled on the leader."""
         call = self.member.call("LeaseTimeToLive", LeaseTimeToLiveRequest(ID=7, keys=True))
         self.assertFalse(call.done)
         auth = self.member.applier.auth
@@ -312,7 +311,7 @@ class FollowerTests(LeaseServiceTestCase):
         self.ask(call, 7, 8)
         self.member.clock.advance(7)
         self.assertIsInstance(call.error, RequestTimeoutError)
-        self.assertEqual(len(self.member.peers.take()), 1)
+        self.assertEqual([each.cancelled for each in self.member.peers.take()], [True, True])
 
     def test_a_client_that_leaves(self) -> None:
         """Cancelling the call cancels the request to the leader."""
@@ -324,23 +323,7 @@ class FollowerTests(LeaseServiceTestCase):
         question = self.member.call("LeaseTimeToLive", LeaseTimeToLiveRequest(ID=7))
         for each in (call, question):
             each.leave()
-        self.assertEqual([each.cancelled for each in self.member.peers.take()], [True, True])
+        self.assertEqual([each.cancelled for each in self.member.peers.take()], [True] * 3)
         self.assertEqual((call.sent, call.error, question.sent, question.error), ([], None, [], None))
         self.member.clock.advance(0.5)
         self.assertEqual(len(self.member.clock.getDelayedCalls()), timers)
-
-    def test_a_client_that_does_not_read(self) -> None:
-        """No further requests are accepted from a client that does not read."""
-        paused: list[bool] = []
-        call = self.open()
-        self.patch(RecordedCall, "pause", lambda _: paused.append(True))
-        self.patch(RecordedCall, "resume", lambda _: paused.append(False))
-        del self.member.peers.sites[LEADER]
-        self.ask(call, 7)
-        self.assertEqual(paused, [True])
-        call.room = False
-        (asked,) = self.member.peers.take()
-        asked.answer(200, LeaseKeepAliveResponse(ID=7, TTL=10).SerializeToString())
-        self.assertEqual((self.answers(call), paused[-1]), ([(7, 10)], True))
-        call.read()
-        self.assertFalse(paused[-1])

@@ -42,6 +42,13 @@ class IdentityTests(SynchronousTestCase):
         self.assertTrue(sender_version(dict(parse_head(request[:-4]).fields)).ignores_hashes)
         self.assertFalse(sender_version(self.fields).ignores_hashes)
 
+    def test_extensions(self) -> None:
+        """A member takes batches of lease queries only if it says so. A later release may name more extensions."""
+        self.assertTrue(sender_version(self.fields).batches_leases)
+        for text, expected in (("other, lease-batches", True), ("lease-batches-2", False), ("", False)):
+            self.assertIs(sender_version({"x-twistedkv-extensions": text}).batches_leases, expected)
+        self.assertFalse(sender_version({"x-twistedkv-feature-level": "4"}).batches_leases)
+
     def test_versions_must_fit_both_ways(self) -> None:
         """Each side's version must be at least the other's minimum."""
         for name, value, expected in (

@@ -90,6 +90,21 @@ class PathTests(NetworkCase):
         self.assertIn(b"HTTP/1.1 500", self.client.received)
         self.assertEqual(len(self.flushLoggedErrors(ValueError)), 1)
 
+    def test_connections_are_kept_for_the_next_burst_of_requests(self) -> None:
+        """A new connection would cost two more round trips."""
+        asked: list[tuple[str, str, bytes, Deferred[CompleteResponse]]] = []
+        self.one.serve(answer_later(asked))
+        self.network.introduce()
+        for new_connections in (50, 0):
+            dials = len(self.network.dials)
+            replies = [self.two.ask(1, "POST", "/leases") for _ in range(50)]
+            self.network.settle()
+            while asked:
+                asked.pop()[3].callback(CompleteResponse(200, JSON, b""))
+            self.network.settle()
+            self.assertEqual([self.successResultOf(each).status for each in replies], [200] * 50)
+            self.assertEqual(len(self.network.dials) - dials, new_connections)
+
     def test_other_clusters(self) -> None:
         """Members of different clusters refuse each other's requests, because an address may be reused."""
         asked: list[tuple[str, str, bytes, Deferred[CompleteResponse]]] = []

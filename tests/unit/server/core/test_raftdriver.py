@@ -9,7 +9,6 @@ from twistedkv.errors import InvariantError, LostEntriesError, StoppedError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest
 from twistedkv.raft.messages import Message, MessageType, Snapshot, SnapshotMeta
-from twistedkv.server.lease.primary import PrimaryLessor
 
 
 class FollowerTests(RaftDriverCase):
@@ -240,7 +239,7 @@ class LeaderTests(RaftDriverCase):
 
     def test_a_lease_that_other_members_know_already(self) -> None:
         """A lease can be renewed as soon as a majority has it, even if the leader has not written it yet."""
-        lessor = PrimaryLessor(self.member)
+        lessor = self.member.leases.primary
         certain = Deferred.fromCoroutine(lessor.up_to_date())
         self.turn()
         context = self.peers.sent[-1].context

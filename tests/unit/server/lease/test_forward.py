@@ -1,33 +1,48 @@
-"""Renewals forwarded to the leader."""
+"""Renewals and TTL queries that a member forwards to the leader."""
 
 from __future__ import annotations
 
-from twisted.internet.defer import CancelledError, Deferred, succeed
-from twisted.internet.task import Clock
-from twisted.trial.unittest import SynchronousTestCase
+from twisted.internet.defer import CancelledError, Deferred
 
 from tests.support.members.askedpeers import Asked
 from tests.support.members.membercase import PlayedCase, started
 from twistedkv.errors import LeaseNotFoundError, NoLeaderError, RequestTimeoutError, StoppedError
-from twistedkv.pb.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
+from twistedkv.pb.lease_pb2 import (
+    LeaseAnswer,
+    LeaseAnswers,
+    LeaseInternalRequest,
+    LeaseInternalResponse,
+    LeaseQueries,
+)
 from twistedkv.pb.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader
-from twistedkv.server.lease.forward import MAX_ALL, MAX_FAST, RETRY_S, SLOW_S, LeaseForward, RequestLimit
-from twistedkv.server.lease.primary import PrimaryLessor
+from twistedkv.protocols.peer.interfaces import PeerVersion
+from twistedkv.protocols.peer.link import MAX_REQUESTS
+from twistedkv.raft.messages import Entry, Message, MessageType
+from twistedkv.server.lease.forward import MAX_POSTS
 
 ME, B, C = 0xA, 0xB, 0xC
 NOT_FOUND = b"lease not found\n"
 
 
 class ForwardTestCase(PlayedCase):
-    """A member that follows leader B."""
+    """A member that follows leader B, which takes no batches."""
 
     def setUp(self) -> None:
         self.play(started(ME), started(B), started(C))
         self.lead_by(B)
-        self.forward = LeaseForward(self.member, PrimaryLessor(self.member))
+        self.forward = self.member.leases.forward
 
     def tearDown(self) -> None:
         self.assertEqual(self.peers.asked, [])
+
+    def tick(self, after_s: float = 0.1) -> None:
+        self.turn()
+        self.clock.advance(after_s)
+        self.member.events.tick()
+        self.turn()
+
+    def time_to_live(self, catch_up: bool = False):
+        return Deferred.fromCoroutine(self.forward.time_to_live(7, catch_up=catch_up))
 
     def asked(self) -> Asked:
         """The only request sent since the last call."""
@@ -74,8 +89,9 @@ class RenewTests(ForwardTestCase):
             (500, b""),
         ):
             self.asked().answer(status, body)
+            self.turn()
             self.assertEqual(self.peers.take(), [])
-            self.clock.advance(RETRY_S)
+            self.tick()
         self.renewed(self.asked(), 60)
         self.assertEqual(self.successResultOf(renewal), 60)
 
@@ -83,16 +99,17 @@ class RenewTests(ForwardTestCase):
         """An unreachable leader is retried until the timeout."""
         self.peers.missing.add(B)
         renewal = self.forward.renew(7)
-        self.clock.pump([RETRY_S] * 130)
+        for _ in range(65):
+            self.tick()
         self.assertNoResult(renewal)
-        self.clock.pump([RETRY_S] * 20)
+        self.tick(1)
         self.failureResultOf(renewal, RequestTimeoutError)
 
     def test_a_leader_that_does_not_answer(self) -> None:
         """Without a response the error is etcd's "request timed out"."""
         renewal = self.forward.renew(7)
         asked = self.asked()
-        self.clock.advance(7)
+        self.tick(7)
         self.failureResultOf(renewal, RequestTimeoutError)
         self.assertTrue(asked.cancelled)
 
@@ -111,8 +128,8 @@ class RenewTests(ForwardTestCase):
         """Without a leader the request waits for the next one."""
         self.lead_by(0)
         renewal = self.forward.renew(7)
+        self.tick(3)
         self.assertEqual(self.peers.take(), [])
-        self.clock.advance(3)
         self.lead_by(C)
         self.renewed(self.asked(), 60)
         self.assertEqual(self.successResultOf(renewal), 60)
@@ -121,9 +138,9 @@ class RenewTests(ForwardTestCase):
         """Without a leader until the timeout, the error is etcd's "no leader"."""
         self.lead_by(0)
         renewal = self.forward.renew(7)
-        self.clock.advance(6.9)
+        self.tick(6.9)
         self.assertNoResult(renewal)
-        self.clock.advance(0.1)
+        self.tick(0.1)
         self.failureResultOf(renewal, NoLeaderError)
 
     def test_this_member_is_elected(self) -> None:
@@ -137,7 +154,7 @@ class RenewTests(ForwardTestCase):
         self.applier.lessor.grant(7, 60)
         self.peers.silent = False
         self.respond()
-        self.clock.advance(RETRY_S)
+        self.tick()
         self.assertEqual(self.successResultOf(renewal), 60)
 
     def test_this_member_is_elected_and_loses_again(self) -> None:
@@ -147,7 +164,7 @@ class RenewTests(ForwardTestCase):
         self.peers.silent = True
         self.lead()
         self.lead_by(C)
-        self.clock.advance(RETRY_S)
+        self.tick()
         self.renewed(self.asked(), 60)
         self.assertEqual(self.successResultOf(renewal), 60)
 
@@ -168,6 +185,7 @@ class RenewTests(ForwardTestCase):
         self.applier.lessor.grant(7, 60)
         self.peers.silent = True
         renewal = self.forward.renew(7)
+        self.turn()
         self.station.stop()
         self.failureResultOf(renewal, StoppedError)
         self.failureResultOf(self.forward.renew(7), StoppedError)
@@ -202,27 +220,42 @@ class RenewTests(ForwardTestCase):
         renewal.cancel()
         self.failureResultOf(renewal, CancelledError)
 
-    def test_a_flood(self) -> None:
-        """Many requests are queued, but a slow one does not block the others."""
-        renewals = [self.forward.renew(each) for each in range(1, 101)]
+    def test_many_requests_are_sent_at_once(self) -> None:
+        """There are enough for 500 a second at 100 ms. The others are queued in order, and a slow one blocks none."""
+        renewals = [self.forward.renew(each) for each in range(1, 301)]
+        self.turn()
         silent, *rest = self.peers.take()
-        self.assertEqual(len(rest), MAX_FAST - 1)
-        answered = 0
+        self.assertEqual(1 + len(rest), MAX_POSTS)
+        self.assertTrue(500 * 0.1 < MAX_POSTS < MAX_REQUESTS)
+        answered = []
         while rest:
+            self.assertLess(len(rest), MAX_POSTS)
             for asked in rest:
-                self.renewed(asked, 60, LeaseKeepAliveRequest.FromString(asked.body).ID)
-                answered += 1
+                answered.append(LeaseKeepAliveRequest.FromString(asked.body).ID)
+                self.renewed(asked, 60, answered[-1])
+            self.turn()
             rest = self.peers.take()
-        self.assertEqual(answered, 99)
-        self.assertEqual([self.successResultOf(each) for each in renewals[1:]], [60] * 99)
+        self.assertEqual(answered, list(range(2, 301)))
+        self.assertEqual([self.successResultOf(each) for each in renewals[1:]], [60] * 299)
         self.renewed(silent, 60, 1)
         self.assertEqual(self.successResultOf(renewals[0]), 60)
+
+    def test_a_leader_that_is_not_connected_is_not_asked(self) -> None:
+        """Otherwise a member would dial a dead leader for each query, again and again, during the election."""
+        self.peers.versions[B] = None
+        renewal = self.forward.renew(7)
+        self.tick()
+        self.assertEqual(self.peers.take(), [])
+        del self.peers.versions[B]
+        self.tick()
+        self.renewed(self.asked(), 60)
+        self.assertEqual(self.successResultOf(renewal), 60)
 
     def test_a_flood_without_a_peer(self) -> None:
         """Many requests that fail immediately do not overflow the stack."""
         self.peers.missing.add(B)
-        renewals = [self.forward.renew(7) for _ in range(100)]
-        self.clock.advance(7)
+        renewals = [self.forward.renew(7) for _ in range(2000)]
+        self.tick(7)
         for renewal in renewals:
             self.failureResultOf(renewal, RequestTimeoutError)
 
@@ -231,23 +264,25 @@ class TimeToLiveTests(ForwardTestCase):
     """etcd v3_server.go, LeaseTimeToLive."""
 
     def test_the_leader_is_asked(self) -> None:
-        """The request is etcd's message, and its empty header is not returned."""
-        question = self.forward.time_to_live(7, keys=True)
+        """The request is etcd's message. Its response has no index, so catching up takes a linearizable read."""
+        self.peers.silent = True
+        question = self.time_to_live(catch_up=True)
         asked = self.asked()
         self.assertEqual((asked.method, asked.path), ("POST", "/leases/internal"))
         request = LeaseInternalRequest.FromString(asked.body).LeaseTimeToLiveRequest
-        self.assertEqual((request.ID, request.keys), (7, True))
-        told = LeaseTimeToLiveResponse(header=ResponseHeader(), ID=7, TTL=5, grantedTTL=60, keys=[b"k"])
+        self.assertEqual((request.ID, request.keys), (7, False))
+        told = LeaseTimeToLiveResponse(header=ResponseHeader(), ID=7, TTL=5, grantedTTL=60)
         asked.answer(200, LeaseInternalResponse(LeaseTimeToLiveResponse=told).SerializeToString())
-        found = self.successResultOf(question)
-        self.assertEqual((found.ID, found.TTL, found.grantedTTL, list(found.keys)), (7, 5, 60, [b"k"]))
+        self.assertNoResult(question)
+        self.respond()
+        self.assertEqual(self.successResultOf(question), (7, 5, 60, []))
 
     def test_what_the_leader_does_not_know(self) -> None:
         """An unknown lease is an error; a response about another lease is retried."""
-        question = self.forward.time_to_live(7, keys=False)
+        question = self.time_to_live()
         other = LeaseInternalResponse(LeaseTimeToLiveResponse=LeaseTimeToLiveResponse(ID=8))
         self.asked().answer(200, other.SerializeToString())
-        self.clock.advance(RETRY_S)
+        self.tick()
         self.asked().answer(404, NOT_FOUND)
         self.failureResultOf(question, LeaseNotFoundError)
 
@@ -255,52 +290,110 @@ class TimeToLiveTests(ForwardTestCase):
         """A leader responds itself."""
         self.lead()
         self.applier.lessor.grant(7, 60)
-        self.assertEqual(self.successResultOf(self.forward.time_to_live(7, keys=False)).TTL, 60)
+        self.assertEqual(self.successResultOf(self.time_to_live()).TTL, 60)
 
 
-class RequestLimitTests(SynchronousTestCase):
-    """Limits for concurrent requests."""
+class BatchTests(ForwardTestCase):
+    """Leaders that have announced that they take batches."""
 
     def setUp(self) -> None:
-        self.clock = Clock()
-        self.limit = RequestLimit(self.clock)
-        self.open: list[Deferred[int]] = []
+        super().setUp()
+        self.peers.versions = {each: PeerVersion(3, 5, is_ours=True, batches_leases=True) for each in (B, C)}
 
-    def ask(self, count: int) -> list[Deferred[int]]:
-        return [Deferred.fromCoroutine(self.limit.ask(self.question)) for _ in range(count)]
+    def batches(self, leader: int = B):
+        """The queries in each message since the last call, which must all be for ``leader``."""
+        self.turn()
+        sent = [each for each in self.peers.sent if each.type is MessageType.LEASE_QUERIES]
+        self.peers.sent.clear()
+        self.assertLessEqual({(each.sender, each.to) for each in sent}, {(ME, leader)})
+        return [list(LeaseQueries.FromString(each.context).queries) for each in sent]
 
-    def question(self) -> Deferred[int]:
-        self.open.append(Deferred())
-        return self.open[-1]
+    def answer(self, *queries, status=LeaseAnswer.FOUND, **fields) -> None:
+        answers = [LeaseAnswer(request_id=each.request_id, status=status, **fields) for each in queries]
+        self.receive(LeaseAnswers(answers=answers).SerializeToString())
 
-    def test_slow_ones_make_room_for_others(self) -> None:
-        """Slow requests let others start, up to a total limit."""
-        answers = self.ask(200)
-        self.assertEqual(len(self.open), MAX_FAST)
-        self.clock.advance(SLOW_S)
-        self.assertEqual(len(self.open), 2 * MAX_FAST)
-        self.clock.pump([SLOW_S] * 100)
-        self.assertEqual(len(self.open), MAX_ALL)
-        for number in range(200):
-            self.open[number].callback(number)  # in the order in which they were asked
-        self.assertEqual([self.successResultOf(each) for each in answers], list(range(200)))
-        self.assertEqual(self.clock.getDelayedCalls(), [])
+    def receive(self, context: bytes) -> None:
+        self.peers.receiver.received(Message(MessageType.LEASE_ANSWERS, ME, B, context=context))
 
-    def test_one_that_fails_makes_room_too(self) -> None:
-        """A failed request lets the next one start; a cancelled one in the queue does not count."""
-        answers = self.ask(MAX_FAST + 2)
-        answers[MAX_FAST].cancel()
-        self.failureResultOf(answers[MAX_FAST], CancelledError)
-        self.open[0].errback(ValueError("no"))
-        self.failureResultOf(answers[0], ValueError)
-        self.assertEqual(len(self.open), MAX_FAST + 1)
-        self.open[MAX_FAST].callback(5)
-        self.assertEqual(self.successResultOf(answers[MAX_FAST + 1]), 5)
+    def test_the_queries_of_a_turn_share_a_message(self) -> None:
+        """A batch does not wait for the answers to earlier ones, and answers may come in any order."""
+        renewals = [self.forward.renew(each) for each in range(1000)]
+        (first,) = self.batches()
+        self.assertEqual([(each.ID, each.renew) for each in first], [(each, True) for each in range(1000)])
+        question = self.time_to_live()
+        ((second,),) = self.batches()
+        self.assertEqual((second.ID, second.renew), (7, False))
+        self.answer(second, TTL=5, grantedTTL=60)
+        self.assertEqual(self.successResultOf(question), (7, 5, 60, []))
+        self.answer(*first[1:], TTL=60)
+        self.assertEqual([self.successResultOf(each) for each in renewals[1:]], [60] * 999)
+        self.assertNoResult(renewals[0])
+        self.answer(first[0], status=LeaseAnswer.NOT_FOUND)
+        self.failureResultOf(renewals[0], LeaseNotFoundError)
 
-    def test_answers_that_are_there_at_once(self) -> None:
-        """Thousands of immediate responses do not overflow the stack."""
-        self.ask(MAX_FAST)
-        answers = [Deferred.fromCoroutine(self.limit.ask(lambda: succeed(1))) for _ in range(2000)]
-        for each in list(self.open):
-            each.callback(0)
-        self.assertEqual(sum(map(self.successResultOf, answers)), 2000)
+    def test_a_lost_message_is_repeated(self) -> None:
+        """It is repeated after half an election timeout. The first answer counts, and the second is ignored."""
+        renewal = self.forward.renew(7)
+        ((query,),) = self.batches()
+        self.tick(0.25)
+        self.assertEqual(self.batches(), [])
+        self.tick(0.25)
+        self.assertEqual(self.batches(), [[query]])
+        self.answer(query, TTL=60)
+        self.answer(query, status=LeaseAnswer.NOT_FOUND)
+        self.assertEqual(self.successResultOf(renewal), 60)
+        self.tick(1)
+        self.assertEqual(self.batches(), [])
+
+    def test_a_refused_query_is_repeated_at_the_next_tick(self) -> None:
+        """An unknown status, which a later release may send, also counts as a refusal."""
+        renewal = self.forward.renew(7)
+        ((query,),) = self.batches()
+        for status in (LeaseAnswer.RETRY, 99):
+            self.answer(query, status=status)
+            self.assertEqual(self.batches(), [])
+            self.tick()
+            self.assertEqual(self.batches(), [[query]])
+        self.tick(7)
+        self.failureResultOf(renewal, RequestTimeoutError)
+
+    def test_a_new_leader_gets_all_unanswered_queries_at_once(self) -> None:
+        renewals = [self.forward.renew(each) for each in (7, 8, 9)]
+        ((answered, cancelled, waiting),) = self.batches()
+        self.answer(answered, TTL=60)
+        renewals[1].cancel()
+        self.failureResultOf(renewals[1], CancelledError)
+        self.lead_by(C)
+        self.assertEqual(self.batches(C), [[waiting]])
+        self.answer(cancelled, waiting, TTL=30)
+        self.assertEqual(self.successResultOf(renewals[2]), 30)
+
+    def test_a_leader_that_was_rolled_back_gets_http_requests(self) -> None:
+        renewal = self.forward.renew(7)
+        self.assertEqual(len(self.batches()), 1)
+        del self.peers.versions[B]
+        self.tick(0.5)
+        self.assertEqual(self.batches(), [])
+        self.renewed(self.asked(), 60)
+        self.assertEqual(self.successResultOf(renewal), 60)
+
+    def test_catching_up_needs_no_further_message(self) -> None:
+        """The member waits for the index in the answer."""
+        log = self.node.log
+        question = self.time_to_live(catch_up=True)
+        ((query,),) = self.batches()
+        index = log.last_index + 1
+        self.answer(query, TTL=5, grantedTTL=60, applied_index=index)
+        self.assertNoResult(question)
+        entries = [Entry(self.node.term, index, b"")]
+        append = Message(MessageType.APPEND, ME, B, self.node.term, log.last_term, index - 1, entries, commit=index)
+        self.peers.receiver.received(append)
+        self.assertEqual(self.successResultOf(question), (7, 5, 60, []))
+        self.assertNotIn(MessageType.READ_INDEX, [each.type for each in self.peers.sent])
+
+    def test_malformed_answers_are_ignored(self) -> None:
+        renewal = self.forward.renew(7)
+        ((query,),) = self.batches()
+        self.receive(b"\xff")
+        self.answer(query, TTL=60)
+        self.assertEqual(self.successResultOf(renewal), 60)

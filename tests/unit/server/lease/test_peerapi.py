@@ -11,7 +11,6 @@ from twistedkv.pb.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from twistedkv.pb.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest
 from twistedkv.protocols.http import CompleteResponse
 from twistedkv.server.lease.peerapi import APPLY_TIMEOUT_S, ENDED_TIMEOUT_S, LeaseSite
-from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.peersite import PeerRequest
 
 BEHIND = (408, b"waiting for node to catch up its applied index has timed out\n")
@@ -27,7 +26,7 @@ class LeaseSiteTests(PlayedCase):
         self.play(started(0xA), started(0xB))
         self.applier.lessor.grant(7, 5)
         self.applier.lessor.attach(7, b"k")
-        self.site = LeaseSite(PrimaryLessor(self.member), self.clock, self.member.host.slicer)
+        self.site = LeaseSite(self.member.leases.primary, self.member.leases.keys, self.clock, self.member.host.slicer)
 
     def renew(self, lease_id: int = 7) -> Deferred[CompleteResponse]:
         return self.post(LeaseKeepAliveRequest(ID=lease_id).SerializeToString())

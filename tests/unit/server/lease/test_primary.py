@@ -10,9 +10,10 @@ from tests.support.members.membercase import PlayedCase, started
 from tests.unit.server.lease.stalling import stall_applying
 from twistedkv.errors import LeaderChangedError, LeaseNotFoundError, RequestTimeoutError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
-from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveResponse, PutRequest
+from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest, PutRequest
 from twistedkv.raft.messages import MessageType
-from twistedkv.server.lease.primary import NotPrimaryError, PrimaryLessor
+from twistedkv.server.lease.primary import NotPrimaryError
+from twistedkv.server.lease.timetolive import TimeToLive
 
 ME, B = 0xA, 0xB
 
@@ -27,13 +28,14 @@ class PrimaryTestCase(PlayedCase):
         self.peers.silent = True
         for lease_id, ttl_s in ((7, 5), (8, 60)):
             self.applier.lessor.grant(lease_id, ttl_s)
-        self.primary = PrimaryLessor(self.member)
+        self.primary = self.member.leases.primary
 
     def renew(self, lease_id: int = 7) -> Deferred[int]:
         return Deferred.fromCoroutine(self.primary.renew(lease_id))
 
-    def time_to_live(self, lease_id: int, keys: bool = False) -> Deferred[LeaseTimeToLiveResponse]:
-        return Deferred.fromCoroutine(self.primary.time_to_live(lease_id, keys))
+    def time_to_live(self, lease_id: int) -> Deferred[TimeToLive]:
+        ready = Deferred.fromCoroutine(self.primary.up_to_date())
+        return ready.addCallback(lambda _: self.primary.time_to_live(lease_id))
 
 
 class CertaintyTests(PrimaryTestCase):
@@ -66,6 +68,22 @@ class CertaintyTests(PrimaryTestCase):
         self.respond()
         self.clock.advance(0.6)
         self.assertEqual(self.primary.renew_at_once(8), 60)
+
+    def test_a_leader_with_leases_stays_confirmed(self) -> None:
+        """No renewal waits for the quorum, however rare renewals are. That takes two confirmations a second."""
+        for _ in range(40):
+            self.member.events.tick()
+            self.respond()
+            self.clock.advance(0.125)
+            self.assertTrue(self.member.requests.leases.is_certain)
+        self.assertEqual(self.rounds(), 10)
+
+    def test_a_leader_without_leases_asks_for_no_confirmation(self) -> None:
+        for lease_id in (7, 8):
+            self.station.propose(InternalRaftRequest(lease_revoke=LeaseRevokeRequest(ID=lease_id)))
+            self.respond()
+        self.member.events.tick()
+        self.assertEqual((len(self.applier.lessor), self.rounds()), (0, 0))
 
     def test_a_leader_that_was_stopped_confirms_nothing(self) -> None:
         """A leader that was suspended has an old confirmation and does not get a new one."""
@@ -219,10 +237,7 @@ class SoleVoterTests(PrimaryTestCase):
         self.assertEqual(self.successResultOf(self.time_to_live(8)).TTL, 54)
 
     def test_time_to_live(self) -> None:
-        """The TTL is in whole seconds, rounded towards zero; keys are included on request."""
-        self.applier.lessor.attach(8, b"k")
+        """The TTL is in whole seconds, rounded towards zero."""
         self.clock.advance(0.5)
-        found = self.successResultOf(self.time_to_live(8, keys=True))
-        self.assertEqual((found.ID, found.TTL, found.grantedTTL, list(found.keys)), (8, 59, 60, [b"k"]))
-        self.assertEqual(list(self.successResultOf(self.time_to_live(8)).keys), [])
+        self.assertEqual(self.successResultOf(self.time_to_live(8)), (8, 59, 60, []))
         self.failureResultOf(self.time_to_live(9), LeaseNotFoundError)

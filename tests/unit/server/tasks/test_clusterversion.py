@@ -309,9 +309,10 @@ class ClusterVersionTests(PlayedCase):
     def test_stop(self) -> None:
         """Stopping cancels the current check, and leaves no timer."""
         asked = self.begin()
+        observers = len(self.member.leader_changes)
         self.versions.stopService()
         self.assertEqual([each.cancelled for each in asked], [True, True])
-        self.assertEqual(self.member.leader_changes, [])
+        self.assertEqual(len(self.member.leader_changes), observers - 1)
         self.versions.check_now()
         self.assertEqual((self.peers.take(), self.proposed()), ([], []))
 

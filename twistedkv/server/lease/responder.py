@@ -1,0 +1,121 @@
+"""Answers batches of lease renewals and TTL queries on the leader, those of other members and its own.
+
+Answers are not in the order of the queries. One that has to wait, such as that for an expired lease, follows in a later
+batch, so that it does not delay the others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from google.protobuf.message import DecodeError
+from twisted.internet.defer import Deferred, TimeoutError
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from twistedkv.errors import KVError, LeaseNotFoundError
+from twistedkv.pb.lease_pb2 import LeaseAnswer, LeaseAnswers, LeaseQueries, LeaseQuery
+from twistedkv.protocols.peer.interfaces import PeerTransport
+from twistedkv.raft.messages import Message, MessageType
+from twistedkv.server.lease.primary import NotPrimaryError, PrimaryLessor
+from twistedkv.state.apply import Applier
+
+# A query that has waited this long is answered with RETRY. Otherwise its repetitions would accumulate at the leader.
+MAX_WAIT_S: Final = 1.0
+
+Reply = Callable[[Sequence[LeaseAnswer]], None]
+
+_log = Logger()
+
+
+@dataclass(kw_only=True, eq=False)
+class LeaseResponder:
+    """Answers each query of a batch exactly once."""
+
+    primary: PrimaryLessor
+    applier: Applier
+    peers: PeerTransport
+    clock: IReactorTime
+
+    def received(self, message: Message) -> None:
+        """Answer a message of the type LEASE_QUERIES."""
+
+        def reply(answers: Sequence[LeaseAnswer]) -> None:
+            context = LeaseAnswers(answers=answers).SerializeToString()
+            self.peers.send([Message(MessageType.LEASE_ANSWERS, message.sender, message.to, context=context)])
+
+        try:
+            queries = LeaseQueries.FromString(message.context).queries
+        except DecodeError:
+            _log.warn("ignored malformed lease queries from {member:x}", member=message.sender)
+        else:
+            self.answer(queries, reply)
+
+    def answer(self, queries: Sequence[LeaseQuery], reply: Reply) -> None:
+        """Call ``reply`` with the answers, in one or more parts, now or later."""
+        # TTL queries wait until all committed entries are applied, and renewals must not wait for them.
+        if renewals := [query for query in queries if query.renew]:
+            self._run(self._renew_all(renewals, reply), renewals, reply)
+        if others := [query for query in queries if not query.renew]:
+            self._run(self._describe_all(others), others, reply)
+
+    def _run(self, work: Coroutine[Any, Any, list[LeaseAnswer]], queries: Sequence[LeaseQuery], reply: Reply) -> None:
+        """Reply with the result of ``work``. If it fails or takes too long, tell the sender to repeat ``queries``."""
+
+        def failed(failure: Failure) -> list[LeaseAnswer]:
+            failure.trap(NotPrimaryError, KVError, TimeoutError)
+            return [LeaseAnswer(request_id=query.request_id, status=LeaseAnswer.RETRY) for query in queries]
+
+        answering = Deferred.fromCoroutine(work).addTimeout(MAX_WAIT_S, self.clock).addErrback(failed)
+        answering.addCallback(lambda answers: reply(answers) if answers else None)
+        answering.addErrback(lambda failure: _log.failure("cannot answer lease queries", failure))
+
+    async def _renew_all(self, queries: Sequence[LeaseQuery], reply: Reply) -> list[LeaseAnswer]:
+        """Return the answers for the leases that can be renewed at once. The others are passed to ``reply`` later."""
+        await self.primary.until_certain()
+        answers: list[LeaseAnswer] = []
+        for query in queries:
+            try:
+                ttl_s = self.primary.renew_at_once(query.ID)
+            except LeaseNotFoundError:
+                answers.append(_not_found(query))
+                continue
+            if ttl_s is None:
+                self._run(self._renew_later(query), [query], reply)
+            else:
+                answers.append(_renewed(query, ttl_s))
+        return answers
+
+    async def _renew_later(self, query: LeaseQuery) -> list[LeaseAnswer]:
+        try:
+            return [_renewed(query, await self.primary.renew(query.ID))]
+        except LeaseNotFoundError:
+            return [_not_found(query)]
+
+    async def _describe_all(self, queries: Sequence[LeaseQuery]) -> list[LeaseAnswer]:
+        await self.primary.up_to_date()
+        return [self._describe(query) for query in queries]
+
+    def _describe(self, query: LeaseQuery) -> LeaseAnswer:
+        try:
+            found = self.primary.time_to_live(query.ID)
+        except LeaseNotFoundError:
+            return _not_found(query)
+        return LeaseAnswer(
+            request_id=query.request_id,
+            status=LeaseAnswer.FOUND,
+            TTL=found.TTL,
+            grantedTTL=found.grantedTTL,
+            applied_index=self.applier.applied_index,
+        )
+
+
+def _renewed(query: LeaseQuery, ttl_s: int) -> LeaseAnswer:
+    return LeaseAnswer(request_id=query.request_id, status=LeaseAnswer.FOUND, TTL=ttl_s)
+
+
+def _not_found(query: LeaseQuery) -> LeaseAnswer:
+    return LeaseAnswer(request_id=query.request_id, status=LeaseAnswer.NOT_FOUND)
