@@ -103,11 +103,11 @@ class LeaseTests(SeedsCase):
 
     def rate_of_one_stream(self, count, **changes):
         """The renewals per second if a follower gets ``count`` at once on one stream, as from Go's client."""
-        asked = [1 + number % 50 for number in range(count)]
+        asked = range(1, count + 1)
         responses, took_s = [], []
 
         async def scenario(world):
-            await world.grant(50)
+            await world.grant(count)
             ended, began_s = Deferred(), world.clock.seconds()
             stream = world.connect("follower").stream(LEASE_KEEP_ALIVE, responses.append, ended.callback)
             for lease_id in asked:
@@ -125,3 +125,22 @@ class LeaseTests(SeedsCase):
 
     def test_one_stream_carries_hundreds_to_a_leader_without_batches(self):
         self.assertGreater(self.rate_of_one_stream(1000, batches_leases=False), 750)
+
+    def test_repeated_renewals_are_not_forwarded(self):
+        """Go's client repeats unanswered ones every 500 ms, which would overload a leader without batches."""
+        leases, answered, renewed = range(1, 1501), set(), []
+
+        async def scenario(world):
+            await world.grant(len(leases))
+            stream = world.connect("follower").stream(
+                LEASE_KEEP_ALIVE, lambda each: answered.add(each.ID), lambda _: None
+            )
+            while len(answered) < len(leases):
+                for lease_id in set(leases) - answered:
+                    stream.send(pb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
+                await world.sleep(0.5)
+            await world.sleep(3)
+            renewed.extend(each.member.requests.leases.renewed for each in world.machines.values() if each.leads)
+
+        self.play(scenario, batches_leases=False)
+        self.assertLess(renewed[0], 1.2 * len(leases))

@@ -14,7 +14,7 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred
 
 from twistedkv.api.access import Identify, when_permitted
-from twistedkv.api.services.keepalive import KeepAliveBacklog, KeepAliveStream
+from twistedkv.api.services.keepalive import MAX_FORWARDED, MAX_UNANSWERED, KeepAliveStream, SharedLimit
 from twistedkv.errors import KVError, LeaseNotFoundError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.encode import prefixed
@@ -63,7 +63,7 @@ class LeaseService:
     slicer: Slicer
 
     def __post_init__(self) -> None:
-        self._backlog = KeepAliveBacklog()
+        self._unanswered, self._forwarded = SharedLimit(MAX_UNANSWERED), SharedLimit(MAX_FORWARDED)
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -100,11 +100,12 @@ class LeaseService:
     def keep_alive(self, call: Call) -> None:
         """Lease.LeaseKeepAlive. Responses are sent in the order of the requests."""
         KeepAliveStream(
-            call,
+            call=call,
             check=partial(self._check_renewal, call),
             forward=self.forward,
             headers=self.headers,
-            backlog=self._backlog,
+            unanswered=self._unanswered,
+            forwarded=self._forwarded,
             now_s=self.clock.now_s,
         ).start()
 

@@ -31,7 +31,7 @@ from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.lease.peerclient import post_query
 from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.lease.responder import LeaseResponder
-from twistedkv.server.lease.timetolive import TimeToLive
+from twistedkv.server.lease.timetolive import TimeToLive, ttl_after
 from twistedkv.server.waiters import ApplyWait
 
 # The limit on concurrent requests to a leader that takes no batches, which allows 960 a second at a round-trip time of
@@ -73,9 +73,11 @@ class LeaseForward:
 
     def __post_init__(self) -> None:
         self.renew_at_once = self.primary.renew_at_once
-        # The keys of all three are request IDs.
+        # The keys of these dictionaries are request IDs.
         self._pending: dict[int, _PendingQuery] = {}  # All queries without a result, by ascending deadline.
-        self._unsent: OrderedDict[int, _PendingQuery] = OrderedDict()
+        # Renewals are sent first, so that a flood of TTL queries cannot make leases expire.
+        self._unsent_renewals: OrderedDict[int, _PendingQuery] = OrderedDict()
+        self._unsent_others: OrderedDict[int, _PendingQuery] = OrderedDict()
         self._posts: dict[int, Deferred[LeaseAnswer]] = {}  # The HTTP requests in progress.
         self._leader = 0  # The leader at the last call of check_leader().
         self._is_send_scheduled = False
@@ -95,11 +97,12 @@ class LeaseForward:
             catch_up: also wait until this member has applied all entries that the leader had applied.
         """
         answer = await self._ask(lease_id, renew=False)
+        answered_s = self.clock.seconds()
         if catch_up and answer.applied_index:
             await self.apply_wait.until_applied(answer.applied_index)
         elif catch_up:  # The response to an HTTP request has no index.
             await self.reads.until_readable()
-        return TimeToLive(lease_id, answer.TTL, answer.grantedTTL, [])
+        return TimeToLive(lease_id, ttl_after(answer.TTL, self.clock.seconds() - answered_s), answer.grantedTTL, [])
 
     def _ask(self, lease_id: int, *, renew: bool) -> Deferred[LeaseAnswer]:
         if self.lifecycle.stopped:
@@ -136,9 +139,8 @@ class LeaseForward:
         """If the leader has changed, send all queries to the new one."""
         if self.node.leader != self._leader:
             self._leader = self.node.leader
-            for post in list(self._posts.values()):
-                post.cancel()
-            self._unsent.clear()  # The oldest queries go first.
+            self._cancel_posts()
+            self._take_unsent()  # They are queued again, so that the oldest go first.
             for pending in self._pending.values():
                 self._enqueue(pending)
 
@@ -146,51 +148,64 @@ class LeaseForward:
         """Fail all queries."""
         for request_id in list(self._pending):
             self._finish(request_id, StoppedError())
+        self._cancel_posts()
 
     # --- sending -------------------------------------------------------------------------------------
 
     def _enqueue(self, pending: _PendingQuery) -> None:
         pending.repeat_s = inf
-        self._unsent[pending.query.request_id] = pending
+        self._queue_of(pending)[pending.query.request_id] = pending
         self._schedule_send()
 
+    def _queue_of(self, pending: _PendingQuery) -> OrderedDict[int, _PendingQuery]:
+        return self._unsent_renewals if pending.query.renew else self._unsent_others
+
+    def _take_unsent(self) -> list[_PendingQuery]:
+        unsent = [*self._unsent_renewals.values(), *self._unsent_others.values()]
+        self._unsent_renewals.clear()
+        self._unsent_others.clear()
+        return unsent
+
     def _schedule_send(self) -> None:
-        if self._unsent and not self._is_send_scheduled and not self.lifecycle.stopped:
+        has_unsent = self._unsent_renewals or self._unsent_others
+        if has_unsent and not self._is_send_scheduled and not self.lifecycle.stopped:
             self._is_send_scheduled = True
             self.lifecycle.later(0, self._send)
 
     def _send(self) -> None:
         self._is_send_scheduled = False
         me, leader = self.node.config.id, self._leader
-        if not leader or not self._unsent:
-            return
         if leader == me:
-            self.responder.answer(self._take_batch(repeat_s=inf), self._answered)
-        elif (version := self.peers.version(leader)) is None:
-            return  # The leader is not connected. The next tick checks again.
-        elif version.batches_leases:
-            queries = self._take_batch(repeat_s=self.clock.seconds() + self.resend_s)
-            context = LeaseQueries(queries=queries).SerializeToString()
+            self.responder.answer([pending.query for pending in self._take_unsent()], self._answered)
+        elif not leader or (version := self.peers.version(leader)) is None:
+            return  # No leader is connected. The next tick checks again.
+        elif not version.batches_leases:
+            self._post_some(leader)
+        elif batch := self._take_unsent():
+            repeat_s = self.clock.seconds() + self.resend_s
+            for pending in batch:
+                pending.repeat_s = repeat_s
+            context = LeaseQueries(queries=[pending.query for pending in batch]).SerializeToString()
             self.peers.send([Message(MessageType.LEASE_QUERIES, leader, me, context=context)])
-        else:
-            while self._unsent and len(self._posts) < MAX_POSTS:
-                self._post(leader, self._unsent.popitem(last=False)[1].query)
 
-    def _take_batch(self, repeat_s: float) -> list[LeaseQuery]:
-        batch, self._unsent = self._unsent.values(), OrderedDict()
-        for pending in batch:
-            pending.repeat_s = repeat_s
-        return [pending.query for pending in batch]
+    def _post_some(self, leader: int) -> None:
+        # Under overload, the oldest queries are always about to time out. If they were sent, none would succeed.
+        min_deadline_s = self.clock.seconds() + self.resend_s
+        while len(self._posts) < MAX_POSTS and (queue := self._unsent_renewals or self._unsent_others):
+            request_id, pending = queue.popitem(last=False)
+            # A query that is in progress is queued again if a former leader answers it with RETRY.
+            if pending.deadline_s > min_deadline_s and request_id not in self._posts:
+                self._posts[request_id] = post = post_query(self.peers, leader, pending.query, self.timeout_s)
+                post.addCallback(self._posted)
 
-    def _post(self, leader: int, query: LeaseQuery) -> None:
-        def ended(answer: LeaseAnswer) -> None:
-            del self._posts[query.request_id]
-            self._answered([answer])
-            self._schedule_send()
+    def _posted(self, answer: LeaseAnswer) -> None:
+        del self._posts[answer.request_id]
+        self._answered([answer])
+        self._schedule_send()
 
-        if query.request_id not in self._posts:  # A late RETRY from a former leader may have queued it again.
-            self._posts[query.request_id] = post = post_query(self.peers, leader, query, self.timeout_s)
-            post.addCallback(ended)
+    def _cancel_posts(self) -> None:
+        for post in list(self._posts.values()):
+            post.cancel()
 
     # --- results -------------------------------------------------------------------------------------
 
@@ -215,7 +230,6 @@ class LeaseForward:
             pending.answer.callback(result)
 
     def _forget(self, request_id: int) -> None:
-        del self._pending[request_id]
-        self._unsent.pop(request_id, None)
-        if request_id in self._posts:
-            self._posts[request_id].cancel()
+        """Drop a query. Its HTTP request goes on, because cancelling it would close the connection."""
+        pending = self._pending.pop(request_id)
+        self._queue_of(pending).pop(request_id, None)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import ceil
 from typing import Final, NamedTuple
 
 from twistedkv.pb.encode import varint
@@ -10,6 +11,14 @@ from twistedkv.scheduling.slices import SliceSize, Steps, drained
 
 _RESPONSE: Final = 0x0A  # The tag of LeaseInternalResponse.LeaseTimeToLiveResponse.
 _EMPTY_HEADER: Final = b"\x0a\x00"
+# A wait up to this long is not subtracted from a TTL, just as the time on the network is not. Otherwise a TTL would
+# lose a whole second whenever two answers on different connections arrive in reverse order.
+_JITTER_S: Final = 0.05
+
+
+def ttl_after(ttl_s: int, waited_s: float) -> int:
+    """What is left of a TTL after the leader's answer has waited in this member, rounded down to at least 0."""
+    return ttl_s if ttl_s <= 0 else max(ttl_s - ceil(waited_s - _JITTER_S), 0)
 
 
 class TimeToLive(NamedTuple):

@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.members.membercase import started
 from tests.support.members.services import ME, ServingMember
 from tests.support.protocols.calls import RecordedCall
-from twistedkv.api.services import keepalive
+from twistedkv.api.services import lease
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.lease_pb2 import LeaseAnswer, LeaseAnswers, LeaseQueries
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest
@@ -15,6 +15,7 @@ from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.raft.messages import Message, MessageType
 
 LEADER = 0xB
+FORWARDED, UNANSWERED = 8, 40  # The member's limits in these tests.
 FORBIDDEN = 99  # Only root may renew this lease.
 
 
@@ -51,6 +52,8 @@ class ClientCall(RecordedCall):
 
 class KeepAliveStreamTests(SynchronousTestCase):
     def setUp(self):
+        self.patch(lease, "MAX_FORWARDED", FORWARDED)
+        self.patch(lease, "MAX_UNANSWERED", UNANSWERED)
         self.member = member = ServingMember(started(ME), started(LEADER))
         self.addCleanup(member.stop)
         member.answer("LeaseGrant", LeaseGrantRequest(ID=FORBIDDEN, TTL=60))
@@ -124,16 +127,27 @@ class KeepAliveStreamTests(SynchronousTestCase):
         self.answer(1)
         self.assertEqual((call.responses, type(call.error), self.forwarded()), ([(1, 10)], PermissionDeniedError, []))
 
-    def test_a_stream_pauses_at_the_limit(self):
-        count = keepalive.MAX_UNANSWERED
-        call = self.open(*range(100, 100 + count + 3))
-        self.assertEqual(len(self.forwarded()), count)
+    def test_a_stream_reads_ahead_and_pauses_at_the_limit(self):
+        call = self.open(*range(100, 100 + UNANSWERED + 3))
+        self.assertEqual((self.forwarded(), len(call.unread)), (list(range(100, 100 + FORWARDED)), 3))
         self.answer(100, 101)
-        self.assertEqual((self.forwarded(), len(call.unread)), ([100 + count, 101 + count], 1))
+        self.assertEqual((self.forwarded(), len(call.unread)), ([100 + FORWARDED, 101 + FORWARDED], 1))
+
+    def test_repeated_requests_share_a_renewal_that_has_no_result_yet(self):
+        """Go's client repeats them every 500 ms. Each gets its response. A later request is a new renewal."""
+        leases = list(range(1, FORWARDED + 3))
+        call = self.open(*leases * 3)
+        self.assertEqual(self.forwarded(), leases[:-2])
+        self.answer(*leases[:-2])
+        call.ask(1)
+        self.assertEqual(self.forwarded(), [*leases[-2:], 1])
+        self.answer(*leases[-2:])
+        self.answer(1, ttl_s=0)
+        self.assertEqual(call.responses, [*[(each, 10) for each in leases * 3], (1, 0)])
+        self.assertEqual(self.forwarded(), [])
 
     def test_streams_share_the_limit(self):
         """A stream that has used up the limit leaves another one its half."""
-        self.patch(keepalive, "MAX_UNANSWERED", 8)
         self.open(*range(100, 120))
         self.assertEqual(len(self.forwarded()), 8)
         self.open(*range(200, 220))
@@ -143,15 +157,14 @@ class KeepAliveStreamTests(SynchronousTestCase):
 
     def test_a_stream_that_has_ended_frees_its_share(self):
         """That holds if the client leaves, and if the stream fails. Its renewals are not repeated."""
-        self.patch(keepalive, "MAX_UNANSWERED", 8)
-        self.open(*range(100, 120)).leave()
-        failing = self.open(*range(200, 220))
+        self.open(*range(100, 150)).leave()
+        failing = self.open(*range(200, 250))
         self.assertEqual(self.forwarded(), list(range(200, 208)))
         self.member.clock.advance(7)
         self.member.member.events.tick()
         self.assertIsNotNone(failing.error)
-        self.open(*range(300, 320))
-        self.assertEqual(self.forwarded(), list(range(300, 308)))
+        call = self.open(*range(300, 300 + UNANSWERED))
+        self.assertEqual((self.forwarded(), call.unread), (list(range(300, 308)), []))
 
     def test_no_requests_are_read_from_a_client_that_does_not_read(self):
         call = self.open(1)

@@ -244,7 +244,7 @@ class FollowerTests(LeaseServiceTestCase):
         call = self.open()
         self.ask(call, 7, 99, 8, 7)
         self.assertEqual(self.answers(call), [(7, 10), (99, 0), (8, 5), (7, 10)])
-        self.assertEqual([each.member.requests.leases.renewed for each in (self.leader, self.member)], [3, 0])
+        self.assertEqual([each.member.requests.leases.renewed for each in (self.leader, self.member)], [2, 0])
         assert call.on_half_close is not None
         call.on_half_close()
         self.assertEqual((call.done, call.error), (True, None))
@@ -311,10 +311,10 @@ class FollowerTests(LeaseServiceTestCase):
         self.ask(call, 7, 8)
         self.member.clock.advance(7)
         self.assertIsInstance(call.error, RequestTimeoutError)
-        self.assertEqual([each.cancelled for each in self.member.peers.take()], [True, True])
+        self.assertEqual(len(self.member.peers.take()), 2)
 
     def test_a_client_that_leaves(self) -> None:
-        """Cancelling the call cancels the request to the leader."""
+        """The requests of a cancelled call are not repeated."""
         del self.member.peers.sites[LEADER]
         self.member.clock.advance(1)  # until the leases are in the database
         timers = len(self.member.clock.getDelayedCalls())
@@ -323,7 +323,8 @@ class FollowerTests(LeaseServiceTestCase):
         question = self.member.call("LeaseTimeToLive", LeaseTimeToLiveRequest(ID=7))
         for each in (call, question):
             each.leave()
-        self.assertEqual([each.cancelled for each in self.member.peers.take()], [True] * 3)
+        for asked in self.member.peers.take():
+            asked.answer(500)
         self.assertEqual((call.sent, call.error, question.sent, question.error), ([], None, [], None))
         self.member.clock.advance(0.5)
-        self.assertEqual(len(self.member.clock.getDelayedCalls()), timers)
+        self.assertEqual((self.member.peers.take(), len(self.member.clock.getDelayedCalls())), ([], timers))

@@ -111,6 +111,7 @@ class RenewTests(ForwardTestCase):
         asked = self.asked()
         self.tick(7)
         self.failureResultOf(renewal, RequestTimeoutError)
+        self.station.stop()
         self.assertTrue(asked.cancelled)
 
     def test_another_leader_is_asked_at_once(self) -> None:
@@ -196,7 +197,8 @@ class RenewTests(ForwardTestCase):
         asked = self.asked()
         renewal.cancel()
         self.failureResultOf(renewal, CancelledError)
-        self.assertTrue(asked.cancelled)
+        self.assertFalse(asked.cancelled)  # that would close the connection
+        self.renewed(asked, 60)
 
         renewal = self.forward.renew(7)
         self.asked().answer(500)  # it waits to ask again
@@ -239,6 +241,31 @@ class RenewTests(ForwardTestCase):
         self.assertEqual([self.successResultOf(each) for each in renewals[1:]], [60] * 299)
         self.renewed(silent, 60, 1)
         self.assertEqual(self.successResultOf(renewals[0]), 60)
+
+    def test_renewals_overtake_ttl_queries(self) -> None:
+        questions = [self.time_to_live() for _ in range(3 * MAX_POSTS)]
+        self.turn()
+        first = self.peers.take()[0]
+        renewal = self.forward.renew(7)
+        first.answer(404, NOT_FOUND)
+        self.renewed(self.asked(), 60)
+        self.assertEqual(self.successResultOf(renewal), 60)
+        self.assertEqual(self.asked().path, "/leases/internal")
+        for question in questions:
+            question.addErrback(lambda failure: failure.trap(LeaseNotFoundError, StoppedError))
+
+    def test_a_query_that_is_about_to_time_out_is_not_sent(self) -> None:
+        """The connection is left to one that can still succeed."""
+        old = [self.forward.renew(each) for each in range(100, 100 + 2 * MAX_POSTS)]
+        self.tick(6.75)
+        first = self.peers.take()[0]
+        renewal = self.forward.renew(7)
+        self.renewed(first, 60, 100)
+        self.renewed(self.asked(), 60)
+        self.assertEqual(self.successResultOf(renewal), 60)
+        self.tick(0.25)
+        for each in old[1:]:
+            self.failureResultOf(each, RequestTimeoutError)
 
     def test_a_leader_that_is_not_connected_is_not_asked(self) -> None:
         """Otherwise a member would dial a dead leader for each query, again and again, during the election."""
@@ -378,17 +405,18 @@ class BatchTests(ForwardTestCase):
         self.assertEqual(self.successResultOf(renewal), 60)
 
     def test_catching_up_needs_no_further_message(self) -> None:
-        """The member waits for the index in the answer."""
+        """The member waits for the index in the answer, and subtracts that time from the TTL."""
         log = self.node.log
         question = self.time_to_live(catch_up=True)
         ((query,),) = self.batches()
         index = log.last_index + 1
         self.answer(query, TTL=5, grantedTTL=60, applied_index=index)
         self.assertNoResult(question)
+        self.clock.advance(1.5)
         entries = [Entry(self.node.term, index, b"")]
         append = Message(MessageType.APPEND, ME, B, self.node.term, log.last_term, index - 1, entries, commit=index)
         self.peers.receiver.received(append)
-        self.assertEqual(self.successResultOf(question), (7, 5, 60, []))
+        self.assertEqual(self.successResultOf(question), (7, 3, 60, []))
         self.assertNotIn(MessageType.READ_INDEX, [each.type for each in self.peers.sent])
 
     def test_malformed_answers_are_ignored(self) -> None:
