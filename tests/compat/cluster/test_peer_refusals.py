@@ -130,6 +130,7 @@ class RefusalTests(ServerCase, TestCase):
                 fields.pop("date", None)
                 fields.pop("x-twistedkv-feature-level", None)
                 fields.pop("x-twistedkv-ignores-compaction-hashes", None)
+                fields.pop("x-twistedkv-extensions", None)
                 if request.startswith(b"POST /raft/snapshot"):
                     fields.pop("connection", None)  # ours does not wait for the end of a snapshot that it refuses
                 answers.append((status, fields, body))
