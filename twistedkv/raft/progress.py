@@ -2,7 +2,8 @@
 
 There are three states (Raft thesis §10.2.1 on pipelining; etcd raft/tracker/progress.go):
 
-* *probe*: it is unknown where the member's log matches the leader's. Only one append is sent at a time.
+* *probe*: it is unknown where the member's log matches the leader's. Only one append is sent at a time, and only
+  the first has entries. etcd repeats them with each heartbeat, which fills a slow link.
 * *replicate*: the matching index is known. Appends are sent without waiting for responses, up to the in-flight window.
 * *snapshot*: the member needs compacted entries. Nothing is sent until the snapshot is reported as delivered or failed.
 """
@@ -38,6 +39,8 @@ class Progress:
         self.recent_active = False  # Whether the member has responded since the last CheckQuorum.
         # In the state PROBE, this means that an answer is outstanding; in the state REPLICATE, that the window is full.
         self.is_paused_by_probe = False
+        # Whether the member has yet to acknowledge a probe's entries, or a delivered snapshot; only in the state PROBE.
+        self.has_unacknowledged = False
         # The next three flags come from the last heartbeat response. Members of etcd never change them.
         self.is_stuck = False  # The member cannot write or cannot apply.
         self.is_full = False  # The member drops appends until it has written or applied earlier ones.
@@ -71,7 +74,7 @@ class Progress:
 
     def _enter(self, state: ProgressState) -> None:
         self.state = state
-        self.is_paused_by_probe = False
+        self.is_paused_by_probe = self.has_unacknowledged = False
         self.pending_snapshot = 0
         self.inflight.clear()
         self.inflight_bytes = 0
@@ -91,6 +94,11 @@ class Progress:
         """Whether the maximum number or size of unacknowledged appends is reached (etcd raft/tracker/inflights.go)."""
         return len(self.inflight) >= self.max_inflight or self.inflight_bytes >= self.max_inflight_bytes
 
+    @property
+    def is_throttled(self) -> bool:
+        """Whether appends must be empty until the member responds. They still show whether earlier data was lost."""
+        return self.is_window_full if self.state is ProgressState.REPLICATE else self.has_unacknowledged
+
     def sent_entries(self, last: int, size_bytes: int) -> None:
         """Record that an append with entries up to ``last`` was sent.
 
@@ -102,8 +110,8 @@ class Progress:
                 self.inflight.append((last, size_bytes))
                 self.inflight_bytes += size_bytes
             self.is_paused_by_probe = self.is_window_full
-        elif last >= self.next:
-            self.is_paused_by_probe = True
+        elif last >= self.next or self.has_unacknowledged:
+            self.is_paused_by_probe = self.has_unacknowledged = True
 
     def maybe_update(self, index: int) -> bool:
         """Record that the member acknowledged its log up to ``index``. Returns whether that is new."""
@@ -134,5 +142,5 @@ class Progress:
             return False  # This is a response to an earlier probe.
         self.next = max(min(rejected, hint + 1), self.match + 1)
         self.sent_commit = min(self.sent_commit, self.next - 1)
-        self.is_paused_by_probe = False
+        self.is_paused_by_probe = self.has_unacknowledged = False
         return True

@@ -17,6 +17,10 @@ def heard_of(node: RaftNode, peer: int) -> list[Message]:
     return [message for message in sent_in(settle(node)) if message.to == peer]
 
 
+def data_in(messages: list[Message]) -> list[list[bytes]]:
+    return [[entry.data for entry in message.entries] for message in messages]
+
+
 class ProbeTests(SynchronousTestCase):
     """etcd raft/tracker/progress.go."""
 
@@ -39,6 +43,19 @@ class ProbeTests(SynchronousTestCase):
         sent = [message for message in sent_in(settle(node)) if message.to == 2]
         self.assertEqual([len(message.entries) for message in sent], [1])
         self.assertIs(node.progress[2].state, ProgressState.REPLICATE)
+
+    def test_only_the_first_probe_has_entries(self) -> None:
+        """While a slow link or disk delays the response, each heartbeat is followed by one empty append."""
+        for acknowledged, expected in ((2, [b"b"]), (1, [b"a", b"b"])):  # The first probe arrived, or was lost.
+            node = leader(1, 2, 3)
+            node.propose([b"a"])
+            settle(node)
+            node.report_unreachable(2)
+            self.assertEqual([data_in(heard_of(node, 2)) for _ in range(3)], [[[b"a"]], [[]], [[]]])
+            node.propose([b"b"])
+            self.assertEqual([message.to for message in sent_in(settle(node))], [3])
+            acknowledge(node, 2, acknowledged)
+            self.assertEqual(data_in([sent for sent in sent_in(settle(node)) if sent.to == 2]), [expected])
 
     def test_late_rejections_are_ignored(self) -> None:
         """Raft §5.3: if a retry of a rejected append was acknowledged, a late rejection does not cause another one."""
@@ -135,6 +152,18 @@ class SnapshotTests(SynchronousTestCase):
         self.assertEqual(heard_of(node, 2), [])
         node.connect(take_snapshot=lambda _: Snapshot(SnapshotMeta(6, 1, ConfState((1, 2, 3)))))
         self.assertEqual(kinds(heard_of(node, 2)), [(MessageType.SNAPSHOT, 2)])
+
+    def test_entries_wait_for_the_installation(self) -> None:
+        """A member answers heartbeats while it installs a snapshot. It gets the following entries once, afterwards."""
+        node = self.compacted(Snapshot(SnapshotMeta(6, 1, ConfState((1, 2, 3)))))
+        self.refused(node)
+        node.propose([b"x"])
+        settle(node)
+        node.report_snapshot(2, failed=False)
+        self.assertEqual([data_in(heard_of(node, 2)) for _ in range(3)], [[[]]] * 3)
+        for _ in range(4):  # The member answers the snapshot and each probe.
+            acknowledge(node, 2, 6)
+        self.assertEqual(data_in([sent for sent in sent_in(settle(node)) if sent.to == 2]), [[b"x"]])
 
     def test_delivered_and_failed_snapshots(self) -> None:
         """With the member's next answer, the log continues after a delivered snapshot; a failed one is sent again."""

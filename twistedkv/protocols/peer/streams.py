@@ -36,7 +36,9 @@ from twistedkv.raft.messages import Message, MessageType
 from twistedkv.scheduling.transitions import Transitions
 
 READ_TIMEOUT_S: Final = 5.0  # etcd rafthttp/peer.go, ConnReadTimeout
-WRITE_TIMEOUT_S: Final = 5.0  # etcd rafthttp/peer.go, ConnWriteTimeout
+# A full socket accepts more only after it has sent a third of its buffer, which may be 4 MiB. With etcd's 5 s, a link
+# of 2 Mbit/s would be disconnected again and again, and would carry the buffered data twice.
+WRITE_TIMEOUT_S: Final = 30.0
 ALIVE_INTERVAL_S: Final = READ_TIMEOUT_S / 3  # etcd rafthttp/stream.go, streamWriter.run
 REDIAL_S: Final = 0.1  # The first pause between attempts to connect, as in etcd.
 # The pause may grow this long, because a peer that returns connects to us, and then we connect at once.

@@ -174,9 +174,7 @@ class Leader:
         if previous < log.compacted:
             return self._maybe_send_snapshot(member, progress)
         entries: list[Entry] = []
-        # If the window is full, an append without entries still detects whether earlier ones were lost.
-        throttled = progress.state is ProgressState.REPLICATE and progress.is_window_full
-        if previous < log.last_index and not throttled:
+        if previous < log.last_index and not progress.is_throttled:
             entries = log.slice(previous + 1, log.last_index, self._max_size_bytes)
         if not entries and not send_if_empty:
             return False
@@ -317,6 +315,7 @@ class Leader:
             progress.pending_snapshot = 0
         progress.become_probe()
         progress.is_paused_by_probe = True
+        progress.has_unacknowledged = not failed
 
     # --- time --------------------------------------------------------------------------------------
 

@@ -171,12 +171,12 @@ class StreamTests(NetworkCase):
         self.assertEqual(len(self.second.messages), 6)
 
     def test_unread_stream(self) -> None:
-        """A peer that does not read for five seconds is disconnected."""
+        """A peer that does not read for 30 seconds is disconnected. A slow link may need a good part of that."""
         self.network.introduce()
         for wire in self.network.wires:
             wire.server.room = 0
         self.one.send([append(2, 1, 0)])
-        self.network.run(7)
+        self.network.run(32)
         self.assertIn(2, self.first.lost)
 
     def test_removed_peer_is_left_alone(self) -> None:
