@@ -30,6 +30,7 @@ class ContractTests(OnMySQL, BackendContract, SynchronousTestCase):
             lambda: backend.range_at(b"key1", None, pack(4_000)),
             lambda: backend.keys_at(b"", FROM_KEY, pack(4_000), 10),
             lambda: backend.count_at(b"", FROM_KEY, EVERYTHING),
+            lambda: backend.rows_at([(b"key1", pack(4_000)), (b"key2", pack(8_000))], 100),
             lambda: backend.previous_rows([pack(4_000)]),
             lambda: backend.compact(8_000, 0, 50),
         ):

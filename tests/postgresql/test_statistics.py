@@ -89,6 +89,7 @@ class StatisticsTests(SynchronousTestCase):
             "count_at": lambda: backend.count_at(b"a", b"z", some[0]),
             "scan": lambda: backend.scan(some[0], EVERYTHING, 20),
             "rows": lambda: backend.rows(some),
+            "rows_at": lambda: backend.rows_at([(b"k0007", some[0]), (b"h0007", some[0]), (b"none", some[0])], 100),
             "previous_rows": lambda: backend.previous_rows(some),
             "surviving": lambda: backend.surviving(some[0], EVERYTHING, last, 20),
             "times": lambda: backend.times(mains),

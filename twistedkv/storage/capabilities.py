@@ -5,12 +5,14 @@
 :class:`PagedBackend`     old revisions without their values; all of its methods or none
 :class:`SizedBackend`     pages that are limited by bytes; any of its methods
 :class:`FindsPrevious`    the previous pairs of many events in one query
+:class:`FindsRows`        the rows of many keys at old revisions in one query; any of its methods
 :class:`Capabilities`     for a database on a server, and for finding corruption; any of its attributes
 ========================  ==========================================================================================
 
 With ``TimedBackend``, ``tkv history`` shows times, and ``tkv get --at "1 hour ago"`` works. ``PagedBackend`` speeds up
 a start, and paginated reads of old revisions. Without ``SizedBackend``, the member reads only 32 rows at a time, so
-that large values do not fill its memory. ``FindsPrevious`` speeds up watches with ``prev_kv``.
+that large values do not fill its memory. ``FindsPrevious`` speeds up watches with ``prev_kv``, and
+``FindsRows`` small reads of old revisions from a distant database.
 
 An attribute that is None counts as missing. To add an optional method, declare it in one of these classes.
 """
@@ -22,6 +24,7 @@ from inspect import isfunction
 from typing import Annotated, Any, Final, NamedTuple, get_args, get_type_hints
 
 from twistedkv.storage.backend import Backend, DatabaseFiles, PagedBackend, RevisionTime, TimedBackend
+from twistedkv.storage.lookups import FindsRows
 from twistedkv.storage.optional import Exposes
 from twistedkv.storage.paging import SizedBackend
 from twistedkv.storage.previous import FindsPrevious
@@ -103,4 +106,4 @@ def declared_in(*classes: type) -> dict[str, Exposes]:
     return declared
 
 
-OPTIONAL: Final = declared_in(TimedBackend, PagedBackend, SizedBackend, FindsPrevious, Capabilities)
+OPTIONAL: Final = declared_in(TimedBackend, PagedBackend, SizedBackend, FindsPrevious, FindsRows, Capabilities)

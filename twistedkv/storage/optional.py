@@ -24,6 +24,7 @@ class Exposes(Enum):
     PAGE = auto()  # It returns a Page, whose values have to be decrypted.
     COLUMNS = auto()  # It returns KeyColumns, whose lengths include the overhead of encryption.
     PREVIOUS_ROWS = auto()  # It returns PreviousRows, whose lengths include the overhead of encryption.
+    FOUND_ROWS = auto()  # It returns FoundRows, whose values have to be decrypted.
     RAW_VALUES = auto()  # It exposes values in a way that cannot be wrapped, so an encrypted member uses the default.
 
 

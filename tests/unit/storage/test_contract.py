@@ -132,4 +132,4 @@ class BackendContractTests(SynchronousTestCase):
             if name.startswith("test_"):
                 Suite(name).run(result)
         self.assertEqual((result.failures, result.errors), ([], []))
-        self.assertEqual(len({reason for _, reason in result.skips}), 4)
+        self.assertEqual(len({reason for _, reason in result.skips}), 5)

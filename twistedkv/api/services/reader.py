@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from twisted.internet.defer import Deferred, DeferredSemaphore
 from twisted.python.failure import Failure
@@ -32,13 +32,13 @@ from twistedkv.server.persistence.sweeper import CompactionSweeper, installed_in
 from twistedkv.server.replies import with_database
 from twistedkv.state.apply import Applier
 from twistedkv.storage.backend import Backend, DamagedError
-from twistedkv.storage.mvcc.fetching import RevisionGoneError, RowsGoneError, StorageQuery
+from twistedkv.storage.mvcc.fetching import LOOKUP_KEYS, Lookup, RevisionGoneError, RowsGoneError, StorageQuery
 from twistedkv.storage.mvcc.sizes import bytes_to_read
 
 T = TypeVar("T")
 
-# At most this many short queries share one call of the storage thread, which delays writes and other reads.
-SHARED_QUERIES = 32
+# Lookups of about this many keys share one call of the storage thread, which delays writes and other reads.
+SHARED_KEYS = LOOKUP_KEYS
 # While other clients use the member, one client may have only this many long queries on the storage thread.
 CLIENT_QUERIES = 2
 
@@ -133,7 +133,7 @@ class _Queries:
             return (yield from self.reservation.grow(query.size_bytes))
         self.asked_bytes += query.size_bytes
         yield from self.reservation.grow(self.asked_bytes)
-        return (yield (self.lookups if query.is_short else self.scans).ask(query, self.client))
+        return (yield (self.lookups if isinstance(query.run, Lookup) else self.scans).ask(query, self.client))
 
 
 class _Scans:
@@ -171,10 +171,10 @@ class _Scans:
 
 
 class _Lookups:
-    """Runs the short queries of all reads. Those that arrive during a call of the storage thread share the next one.
+    """Runs the lookups of all reads. Those that arrive during a call of the storage thread share the next one.
 
-    With a call for each, the two threads would pass the interpreter lock back and forth during every statement, which
-    costs several times as much as the statements.
+    With a call for each, a read would wait for the round trips of all earlier ones. And the two threads would pass the
+    interpreter lock back and forth during every statement, which costs several times as much as a local statement.
     """
 
     def __init__(self, database: MemberDatabase) -> None:
@@ -198,36 +198,36 @@ class _Lookups:
         self._waiting.pop(cancelled, None)
 
     async def _run(self) -> None:
-        while answers := self._next_answers():
-            queries = [self._waiting.pop(answer) for answer in answers]
-            together = StorageQuery(partial(_run_all, queries), max(query.revision for query in queries))
+        while queries := self._next_queries():
+            lookups = [cast(Lookup, query.run) for query in queries.values()]
+            together = StorageQuery(partial(_run_all, lookups), max(query.revision for query in queries.values()))
             try:
                 results = await _ask(self._database, together)
             except Exception:
-                results = [Failure()] * len(answers)
-            for answer, result in zip(answers, results, strict=True):
+                results = [Failure()] * len(queries)
+            for answer, result in zip(queries, results, strict=True):
                 if not answer.called:  # Otherwise it was cancelled.
                     answer.callback(result)
         self._is_running = False
 
-    def _next_answers(self) -> list[Deferred[Any]]:
-        answers: list[Deferred[Any]] = []
-        while self._turns and len(answers) < SHARED_QUERIES:
+    def _next_queries(self) -> dict[Deferred[Any], StorageQuery]:
+        queries: dict[Deferred[Any], StorageQuery] = {}
+        keys = 0
+        while self._turns and keys < SHARED_KEYS:
             answer = self._turns.popleft()
             if answer in self._waiting:
-                answers.append(answer)
-        return answers
+                queries[answer] = self._waiting.pop(answer)
+                keys += len(cast(Lookup, queries[answer].run).wanted)
+        return queries
 
 
-def _run_all(queries: Sequence[StorageQuery], backend: Backend) -> list[Any]:
-    """The result of each query, or its Failure if only its own rows are gone. Blocks."""
-    results = []
-    for query in queries:
-        try:
-            results.append(query.run(backend))
-        except RowsGoneError:
-            results.append(Failure())
-    return results
+def _run_all(lookups: Sequence[Lookup], backend: Backend) -> list[Any]:
+    """The result of each lookup, with one call of each ``find``. Blocks."""
+    wanted: dict[Callable[..., Any], dict[Any, None]] = {}
+    for lookup in lookups:
+        wanted.setdefault(lookup.find, {}).update(dict.fromkeys(lookup.wanted))
+    found = {find: find(items.keys(), backend) for find, items in wanted.items()}
+    return [found[lookup.find] for lookup in lookups]
 
 
 def _ask(database: MemberDatabase, query: StorageQuery) -> Deferred[Any]:

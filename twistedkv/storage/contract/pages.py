@@ -8,14 +8,16 @@ from random import Random
 
 from twisted.trial.unittest import SkipTest
 
-from twistedkv.storage.backend import FROM_KEY, Batch, PagedBackend, last_of
+from twistedkv.storage.backend import FROM_KEY, Batch, PagedBackend, last_of, main_of
 from twistedkv.storage.contract.case import EVERYTHING, BackendCase, put, tombstone
-from twistedkv.storage.optional import overrides
+from twistedkv.storage.lookups import FindsRows
+from twistedkv.storage.optional import method_of, overrides
 from twistedkv.storage.paging import UNKNOWN, SizedBackend, columns_at, rows_page, scan_page, surviving_page
 
 _KEYS = "keys_at(…, limit) has to return the first rows of range_at() up to limit, or all if it is 0, with empty values"
 _COUNT = "count_at() has to return the number of rows that range_at() returns"
 _COLUMNS = "columns_at() has to return the fields of keys_at() as lists, and the lengths of the values"
+_ROWS_AT = "rows_at() has to return the row of range_at() or None, and to leave out larger values"
 _PAGE = "a page has to end with the row that reaches a limit, and to say whether one was reached"
 
 
@@ -82,6 +84,22 @@ class PagesContract(BackendCase):
                     self.assert_pages(key, range_end, last_of(main))
                 for end in (None, b"", b"a"):
                     self.assert_pages(dice.choice(keys), end, last_of(main))
+
+    def test_rows_of_many_keys(self) -> None:
+        """``rows_at`` finds what ``range_at`` does, and no large value. Skipped if the backend does not have it."""
+        if not overrides(self.backend, FindsRows.rows_at):
+            raise SkipTest("this backend has no rows_at()")
+        dice = Random(2)
+        keys = [b"\x00", b"a", b"a\x00", b"b" * 3_500, b"b" * 3_500 + b"\x00", b"\xff"]
+        rows = [put(main, dice.choice(keys), bytes(dice.choice((0, 5, 200))), lease=main) for main in range(1, 31)]
+        self.write(*(tombstone(main_of(row.revision), row.key) if dice.random() < 0.3 else row for row in rows))
+        wanted = [(key, last_of(main)) for key in (*keys, b"none") for main in range(1, 32)]
+        for count in (0, 1, 5, len(wanted)):
+            found = method_of(self.backend, FindsRows.rows_at)(dice.sample(wanted, count), 100)
+            for (key, last), row in found.items():
+                asked = f"{key[-20:]!r}, last={last}"
+                self.assert_result([row] if row else [], self.backend.range_at(key, None, last), _ROWS_AT, asked)
+                self.assert_promise(row is None or len(row.value) <= 100, _ROWS_AT, asked)
 
     def test_keys_after_many_deleted_ones(self) -> None:
         """However many keys were deleted, the next ones are found."""

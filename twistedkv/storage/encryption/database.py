@@ -35,6 +35,7 @@ from twistedkv.storage.copying import batches_of
 from twistedkv.storage.encryption.authority import reseal_authority
 from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.keyring import MARK, META_ENCRYPTION, OVERHEAD_BYTES, Keyring, MissingKeyError
+from twistedkv.storage.lookups import FoundRows
 from twistedkv.storage.optional import Exposes
 from twistedkv.storage.paging import KeyColumns, Page, scan_page
 from twistedkv.storage.previous import PreviousRow
@@ -371,6 +372,8 @@ class EncryptedBackend:
                 return partial(_converted, self._correct_columns, attribute)
             case Exposes.PREVIOUS_ROWS:
                 return partial(_converted, self._correct_previous, attribute)
+            case Exposes.FOUND_ROWS:
+                return partial(_converted, self._open_found, attribute)
             case Exposes.RAW_VALUES:
                 return None
             case _:
@@ -391,6 +394,9 @@ class EncryptedBackend:
 
     def _open_page(self, page: Page) -> Page:
         return Page(self._open_rows(page.rows), page.more)
+
+    def _open_found(self, found: FoundRows) -> FoundRows:
+        return {wanted: row and self._open_rows([row])[0] for wanted, row in found.items()}
 
     def _correct_columns(self, columns: KeyColumns) -> KeyColumns:
         return columns._replace(value_bytes=list(map(self._value_bytes, columns.value_bytes)))

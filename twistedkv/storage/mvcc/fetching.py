@@ -7,12 +7,14 @@ database.
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
 from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.storage.backend import FROM_KEY, Backend, Bucket, DamagedError, PagedBackend, last_of, main_of
+from twistedkv.storage.lookups import FindsRows
 from twistedkv.storage.mvcc.chunks import (
     KEY_BYTES,
     PAIR_BYTES,
@@ -24,7 +26,7 @@ from twistedkv.storage.mvcc.chunks import (
     split,
 )
 from twistedkv.storage.mvcc.encoding import encode_rows
-from twistedkv.storage.optional import overrides
+from twistedkv.storage.optional import method_of, overrides
 from twistedkv.storage.paging import UNKNOWN, KeyColumns, columns_at, rows_page
 
 # This record has the compact revision, in decimal. Revisions below it cannot be read.
@@ -34,7 +36,7 @@ META_COMPACTED: Final = b"compact_revision"
 PAGE_KEYS: Final = 10_000
 _ASSUMED_BYTES: Final = 32 << 10  # The length that is assumed for a value if a plugin does not report it.
 _SMALL_BYTES: Final = 32 << 10  # A value up to this size may be read before memory is reserved for it.
-_KEYS_PER_LOOKUP: Final = 32  # Reading this many keys of a range takes as long as looking up a single key.
+LOOKUP_KEYS = 64  # Up to this many keys of an old revision are looked up together. More are read as a range.
 
 
 class StorageQuery(NamedTuple):
@@ -43,8 +45,27 @@ class StorageQuery(NamedTuple):
     run: Callable[[Backend], Any]
     revision: int
     size_bytes: int = 0  # About how much memory the result takes. Only the reads of clients need this.
-    # A short query reads one key and at most a small value, so it may share a call with other queries.
-    is_short: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Lookup:
+    """The ``run`` of a query for a few keys with small values.
+
+    Lookups with the same ``find`` may be combined into one. Each of them then gets the results of all.
+    """
+
+    find: Callable[[Collection[Any], Backend], Mapping[Any, Any]]
+    wanted: Collection[Any]
+
+    def __call__(self, backend: Backend) -> Mapping[Any, Any]:
+        return self.find(self.wanted, backend)
+
+
+class _OldKey(NamedTuple):
+    """A key as it was at an old revision."""
+
+    numbers: array[int]
+    pair: bytes | None  # This is None if the value was not read.
 
 
 class OldRange(NamedTuple):
@@ -75,6 +96,13 @@ def compacted_in(backend: Backend) -> int:
     Older revisions may already be incomplete. The store's own compact revision is not lower, except after a snapshot
     was written to the database and before the store has switched to it.
     """
+    if overrides(backend, FindsRows.compact_revision):
+        return method_of(backend, FindsRows.compact_revision)()
+    return read_compacted(backend)
+
+
+def read_compacted(backend: Backend) -> int:
+    """Like :func:`compacted_in`, but always reads the record."""
     return int(backend.records(Bucket.META).get(META_COMPACTED, b"-1"))
 
 
@@ -112,12 +140,15 @@ def pair_of(evicted: EvictedValue, key: bytes) -> Steps[bytes]:
 
 
 def _read(keys: Mapping[int, bytes], size_bytes: int) -> Steps[dict[int, bytes]]:
-    is_short = len(keys) == 1 and size_bytes <= _SMALL_BYTES
-    query = StorageQuery(partial(read_unless_compacted, keys), main_of(max(keys)), size_bytes, is_short)
-    found: dict[int, bytes] = yield query
-    if len(found) < len(keys):
+    run = Lookup(_find_pairs, keys.items()) if size_bytes <= _SMALL_BYTES else partial(read_unless_compacted, keys)
+    found: dict[int, bytes] = yield StorageQuery(run, main_of(max(keys)), size_bytes)
+    if not keys.keys() <= found.keys():
         raise RowsGoneError
     return found
+
+
+def _find_pairs(wanted: Collection[tuple[int, bytes]], backend: Backend) -> dict[int, bytes]:
+    return read_unless_compacted(dict(wanted), backend)
 
 
 def read_unless_compacted(keys: Mapping[int, bytes | None], backend: Backend) -> dict[int, bytes]:
@@ -155,25 +186,18 @@ def key_at(wanted: OldRange) -> Steps[list[IndexChunk]]:
     Raises:
         RevisionGoneError: the revision has been compacted.
     """
-    chunks: list[IndexChunk] = yield StorageQuery(partial(_read_key, wanted), wanted.revision, is_short=True)
-    return chunks
+    (old,) = yield from _look_up([wanted.key], wanted.revision)
+    return [] if old is None else [IndexChunk([wanted.key], [old.pair], old.numbers)]
 
 
-def _read_key(wanted: OldRange, backend: Backend) -> list[IndexChunk]:
-    chunks, _, _ = _kept_page(wanted.key, b"", wanted.revision, 1, False, 1, backend)
-    if not chunks:  # A compaction deletes older rows first, so it can hide the key, but cannot reveal an earlier value.
-        _check_kept(backend, wanted.revision)
-    for chunk in chunks:
-        if wanted.has_values and chunk.numbers[VALUE_BYTES] <= _SMALL_BYTES:
-            revision = chunk.numbers[REVISION]
-            chunk.pairs = [read_pairs(backend, [revision]).get(revision)]
-    return chunks
-
-
-def rewind(chunk: IndexChunk, revision: int) -> Steps[None]:
-    """Reset the numbers of the keys that were put after ``revision`` to what they were then, and drop their pairs.
+def rewind(chunk: IndexChunk, revision: int, with_values: bool) -> Steps[None]:
+    """Reset the numbers and pairs of the keys that were put after ``revision`` to what they were then.
 
     The chunk must have all keys of that revision from its first to its last one.
+
+    Args:
+        with_values: if few pairs are missing, read the small ones now, which saves a second query. The pairs that are
+            not read are None.
 
     Raises:
         RowsGoneError: the revision has been compacted, or the database lacks one of the keys.
@@ -182,30 +206,65 @@ def rewind(chunk: IndexChunk, revision: int) -> Steps[None]:
     positions = [at for at, packed in enumerate(chunk.column(REVISION)) if packed > last]
     if not positions:
         return
-    keys = [chunk.keys[at] for at in positions]
-    old: dict[bytes, array[int]] = yield StorageQuery(
-        partial(_numbers_at, keys, positions[-1] + 1 - positions[0], revision), revision
-    )
-    for at, key in zip(positions, keys, strict=True):
-        if key not in old:
-            raise RowsGoneError
+    for at in positions:
         chunk.pairs[at] = None
-        chunk.numbers[at * WIDTH : (at + 1) * WIDTH] = old[key]
-
-
-def _numbers_at(keys: list[bytes], span: int, revision: int, backend: Backend) -> dict[bytes, array[int]]:
-    """The numbers of at least these keys. From the first to the last one, the revision has ``span`` keys."""
-    _check_kept(backend, revision)
-    if (len(keys) - 1) * _KEYS_PER_LOOKUP < span:
-        pages = [_kept_page(key, b"", revision, 1, False, 1, backend) for key in keys]
+    if with_values and chunk.pairs.count(None) <= LOOKUP_KEYS:
+        positions = [at for at, pair in enumerate(chunk.pairs) if pair is None]
+    keys = [chunk.keys[at] for at in positions]
+    if len(keys) <= LOOKUP_KEYS:
+        found = yield from _look_up(keys, revision, len(keys) * _SMALL_BYTES if with_values else 0)
     else:
-        pages = [_kept_page(keys[0], keys[-1] + b"\0", revision, span, False, span, backend)]
-    return {
-        key: chunk.numbers[at * WIDTH : (at + 1) * WIDTH]
-        for chunks, _, _ in pages
+        found = yield StorageQuery(partial(_read_span, keys, positions[-1] + 1 - positions[0], revision), revision)
+    for at, old in zip(positions, found, strict=True):
+        if old is None:
+            raise RowsGoneError
+        chunk.pairs[at] = old.pair if with_values else None
+        chunk.numbers[at * WIDTH : (at + 1) * WIDTH] = old.numbers
+
+
+def _look_up(keys: list[bytes], revision: int, size_bytes: int = 0) -> Steps[list[_OldKey | None]]:
+    """Each of a few keys at an old revision, or None if it did not exist."""
+    wanted = [(key, last_of(revision)) for key in keys]
+    found = yield StorageQuery(Lookup(_find_keys, wanted), revision, size_bytes)
+    if wanted[0] not in found:
+        raise RevisionGoneError
+    return [found[key_and_last] for key_and_last in wanted]
+
+
+def _find_keys(wanted: Collection[tuple[bytes, int]], backend: Backend) -> dict[tuple[bytes, int], _OldKey | None]:
+    """The keys at these packed revisions. Compacted revisions are left out. Blocks."""
+    compacted = compacted_in(backend)
+    kept = [(key, last) for key, last in wanted if main_of(last) >= compacted]
+    rows = method_of(backend, FindsRows.rows_at)(kept, _SMALL_BYTES) if overrides(backend, FindsRows.rows_at) else {}
+    found: dict[tuple[bytes, int], _OldKey | None] = dict.fromkeys(kept)
+    live = {key_and_last: row for key_and_last, row in rows.items() if row is not None}
+    for (key_and_last, row), pair in zip(live.items(), encode_rows(live.values()), strict=True):
+        numbers = row.revision, row.create_revision, row.version, row.lease, len(row.value)
+        found[key_and_last] = _OldKey(array("q", numbers), pair)
+    for key, last in kept:
+        if (key, last) not in rows:
+            found[key, last] = _read_key(key, main_of(last), backend)
+    return found
+
+
+def _read_key(key: bytes, revision: int, backend: Backend) -> _OldKey | None:
+    chunks, _, _ = _kept_page(key, b"", revision, 1, False, 1, backend)
+    if not chunks:
+        return None
+    numbers = chunks[0].numbers
+    is_small = numbers[VALUE_BYTES] <= _SMALL_BYTES
+    return _OldKey(numbers, read_pairs(backend, [numbers[REVISION]]).get(numbers[REVISION]) if is_small else None)
+
+
+def _read_span(keys: list[bytes], span: int, revision: int, backend: Backend) -> list[_OldKey | None]:
+    """Like :func:`_look_up`, without values. From the first to the last key, the revision has ``span`` keys. Blocks."""
+    chunks, _, _ = _page(keys[0], keys[-1] + b"\0", revision, span, False, span, backend)
+    found = {
+        key: _OldKey(chunk.numbers[at * WIDTH : (at + 1) * WIDTH], None)
         for chunk in chunks
         for at, key in enumerate(chunk.keys)
     }
+    return [found.get(key) for key in keys]
 
 
 def keys_at(wanted: OldRange, size: SliceSize) -> Steps[tuple[list[IndexChunk], int]]:

@@ -131,7 +131,7 @@ def old_keys(
         return (yield from keys_at(wanted, size))
     chunks, total = yield from _existing(wanted, index, newest, deletions, size)
     for chunk in chunks:
-        yield from rewind(chunk, wanted.revision)
+        yield from rewind(chunk, wanted.revision, with_values=wanted.has_values and len(chunks) == 1)
     return chunks, total
 
 

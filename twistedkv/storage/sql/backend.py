@@ -44,7 +44,8 @@ from twistedkv.storage.backend import (
     last_of,
     main_of,
 )
-from twistedkv.storage.mvcc.fetching import compacted_in
+from twistedkv.storage.lookups import FoundRows
+from twistedkv.storage.mvcc.fetching import META_COMPACTED, compacted_in, read_compacted
 from twistedkv.storage.paging import PAGE_BYTES, ColumnPage, KeyColumns, Page, SizedBackend
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.checks.consistency import check_counts
@@ -63,6 +64,7 @@ from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, disconnect, highest
 from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.sql.longkeys import restore
+from twistedkv.storage.sql.queries.lookups import KeyLookups
 from twistedkv.storage.sql.queries.rows import visited_columns
 from twistedkv.storage.sql.queries.sets import queries_of
 from twistedkv.storage.sql.reader import SQLReader
@@ -107,6 +109,7 @@ class SQLBackend:
         self._dialect = dialect
         self._gaps = HistoryGapCheck(lambda: self.records(Bucket.META))
         self._queries = queries_of(dialect)
+        self._lookups = KeyLookups(dialect)
         self._writer = BatchWriter(dialect)
         self._index_rows = index_rows(dialect)
         self._engine: Engine | None = None
@@ -115,6 +118,7 @@ class SQLBackend:
         self._newest = 0  # The last revision written.
         self._indexed = 0  # The table key_revisions is complete up to this revision.
         self._unindexed_rows = 0  # The number of rows after _indexed.
+        self._compacted: int | None = None  # The stored compact revision; None if it has to be read again.
 
     def open(self) -> None:
         """Connect, lock, migrate, and check how far ``key_revisions`` lags behind."""
@@ -168,6 +172,8 @@ class SQLBackend:
     def write(self, batch: Batch) -> None:
         """Apply ``batch`` in one transaction, and update ``key_revisions`` if it lags too far behind."""
         rows = batch.rows
+        if (Bucket.META, META_COMPACTED) in batch.records:
+            self._compacted = None
         with self._connected() as connection:
             if self._commits is not None and self._commits.has(batch):
                 return
@@ -186,7 +192,7 @@ class SQLBackend:
 
         ``key_revisions`` is filled last and sorted, so that its pages are written in order.
         """
-        newest = 0
+        newest, self._compacted = 0, None
         with self._connected() as connection:
             with self._dialect.replacing(connection), self._transaction(connection):
                 self._dialect.empty(connection, STATE)
@@ -243,6 +249,16 @@ class SQLBackend:
             for some in in_slices(live.revisions, SLICE.items):
                 found += sorted(self._queries.rows.rows(connection, some, NO_LIMIT).rows, key=attrgetter("key"))
             return found
+
+    def rows_at(self, wanted: Sequence[tuple[bytes, int]], max_value_bytes: int) -> FoundRows:
+        with self._connected() as connection:
+            self._catch_up(connection, max((last for _, last in wanted), default=0))
+            return self._lookups.find(connection, wanted, max_value_bytes)
+
+    def compact_revision(self) -> int:
+        if self._compacted is None:
+            self._compacted = read_compacted(self)
+        return self._compacted
 
     def keys_at(self, key: bytes, range_end: bytes | None, last: int, limit: int) -> list[RevisionRow]:
         entries = zip(*self.columns_at(key, range_end, last, limit), strict=True)
@@ -455,7 +471,7 @@ class SQLBackend:
 
     def _connect(self, engine: Engine, is_first: bool = False) -> Connection:
         """Open a connection, write again what the server has lost since, and find the ends of the tables."""
-        connection = engine.connect()
+        connection, self._compacted = engine.connect(), None
         try:
             with self._dialect.transaction(connection):
                 bring_up_to_date(connection)

@@ -11,6 +11,7 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.scheduling.slices import SliceSize
 from twistedkv.state.apply import META_APPLIED_INDEX
 from twistedkv.storage.backend import Bucket
+from twistedkv.storage.mvcc import fetching
 from twistedkv.storage.mvcc.loading import load
 
 ALL = {"key": b"k", "range_end": b"l"}
@@ -138,8 +139,8 @@ class QueryTests(LargeCase):
     def setUp(self):
         self.start(evicted=True)
         self.read, self.writes = [], []
-        backend, ask = self.member.backend, self.member.member.state.database.ask
-        self.patch(self.member.member.state.database, "ask", lambda query: ask(query).addCallback(self.note))
+        backend, read_pairs = self.member.backend, fetching.read_pairs
+        self.patch(fetching, "read_pairs", lambda *arguments: self.note(read_pairs(*arguments)))
         write = backend.write
         self.patch(backend, "write", lambda batch: self.writes.append(batch) or write(batch))
 

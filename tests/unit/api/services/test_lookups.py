@@ -1,4 +1,4 @@
-"""Reads of single keys share the calls of the storage thread."""
+"""Small reads share the calls of the storage thread."""
 
 from __future__ import annotations
 
@@ -52,8 +52,17 @@ class LookupTests(SynchronousTestCase):
         self.assertEqual(self.count_calls(), 2)
         self.assertEqual(self.values(calls), [b"%d" % number for number in range(READS)])
 
+    def test_one_query_for_those_that_wait(self) -> None:
+        """So the round trips to the database do not grow with the number of reads, of keys or of pages."""
+        asked = []
+        self.member.backend.rows_at = lambda wanted, _: asked.append(len(wanted)) or {}
+        requests = [pb.RangeRequest(key=b"k", range_end=b"l", revision=each) for each in self.revisions[3:]]
+        calls = [*map(self.read, self.revisions[:3]), *(self.member.call("Range", each) for each in requests)]
+        self.count_calls()
+        self.assertEqual((asked, self.values(calls)), ([1, READS - 1], [b"%d" % number for number in range(READS)]))
+
     def test_the_limit_of_a_call(self) -> None:
-        self.patch(reader, "SHARED_QUERIES", 2)
+        self.patch(reader, "SHARED_KEYS", 2)
         calls = [self.read(each) for each in self.revisions]
         self.assertEqual((self.count_calls(), len(self.values(calls))), (4, READS))
 
@@ -64,7 +73,7 @@ class LookupTests(SynchronousTestCase):
         return call.run()
 
     def test_clients_take_turns(self) -> None:
-        self.patch(reader, "SHARED_QUERIES", 2)
+        self.patch(reader, "SHARED_KEYS", 2)
         self.member.member.host.slicer.shared_budget_s = 1e6
         request = pb.RangeRequest(key=b"k", revision=self.revisions[0])
         noisy = [self.read_as("noisy", request) for _ in range(20)]
@@ -76,7 +85,7 @@ class LookupTests(SynchronousTestCase):
     def prepare_long_query(self) -> pb.RangeRequest:
         """Returns a request for three keys that a shared member has only in its database."""
         for key in (b"l", b"m"):
-            self.member.answer("Put", pb.PutRequest(key=key, value=b"v"))
+            self.member.answer("Put", pb.PutRequest(key=key, value=bytes(20_000)))
         self.database.flush()
         self.count_calls()
         self.member.store.index.limit_bytes = 0
@@ -130,7 +139,7 @@ class LookupTests(SynchronousTestCase):
 
     def test_queries_of_clients_that_leave_are_dropped(self) -> None:
         """The waiting queries of clients that leave are dropped, and the other reads are answered."""
-        self.patch(reader, "SHARED_QUERIES", 1)
+        self.patch(reader, "SHARED_KEYS", 1)
         *leaving, staying = [self.read(each) for each in self.revisions]
         for call in leaving:
             call.leave()

@@ -153,6 +153,7 @@ class EncryptedTests(SynchronousTestCase):
             each.write(Batch(rows, times=[RevisionTime(2, 100)]))
         arguments = {"first": 0, "last": EVERYTHING, "limit": 100, "limit_bytes": 1 << 20, "compacted": 3}
         arguments |= {"key": b"a", "range_end": b"z", "revisions": [pack(2), pack(9)], "seconds": [99]}
+        arguments |= {"wanted": [(b"key2", pack(8)), (b"key2", pack(9)), (b"none", pack(9))], "max_value_bytes": 1000}
         for name in OPTIONAL.keys() - Capabilities._fields:
             if attribute_of(backend, name) is not None:
                 taken = [arguments[each] for each in signature(getattr(plain, name)).parameters]

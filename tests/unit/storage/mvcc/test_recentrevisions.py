@@ -106,7 +106,7 @@ class ModelTests(PastCase):
         """Keys are put, deleted and created again between the pages, and deletions are forgotten at any point."""
         dice = Random(seed)
         self.patch(recentrevisions, "DELETED_RUNS", dice.choice((3, 10, 1_000, 1_000)))
-        self.patch(fetching, "_KEYS_PER_LOOKUP", dice.choice((0, 4, 1_000)))
+        self.patch(fetching, "LOOKUP_KEYS", dice.choice((0, 4, 1_000)))
         self.start(dice.choice((TINY, SLICE)))
 
         def change() -> None:

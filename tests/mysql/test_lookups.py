@@ -1,0 +1,12 @@
+"""Small reads of old revisions in MySQL."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.servers.mysql import OnMySQL
+from tests.support.storage.lookups import LookupCases
+
+
+class LookupTests(LookupCases, OnMySQL, SynchronousTestCase):
+    """The statements that they take."""

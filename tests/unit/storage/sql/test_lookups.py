@@ -1,0 +1,12 @@
+"""Small reads of old revisions in SQLite."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.storage.databases import OnSQLite
+from tests.support.storage.lookups import LookupCases
+
+
+class LookupTests(LookupCases, OnSQLite, SynchronousTestCase):
+    """The statements that they take."""
