@@ -18,6 +18,7 @@ from twistedkv.errors import KVError, PermissionDeniedError
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
+from twistedkv.scheduling.backoff import jittered
 from twistedkv.scheduling.deferreds import first_of
 
 # Keys that keep changing are used after this time, or after four times --settle if that is longer.
@@ -118,4 +119,4 @@ class TrackedReads:
             async for response in watcher:
                 if any(event.kv.key.endswith(keys.ending) for event in response.events):
                     changed()
-        await deferLater(self._channel.reactor, PAUSES_S[0])
+        await deferLater(self._channel.reactor, jittered(PAUSES_S[0], self._channel.random))

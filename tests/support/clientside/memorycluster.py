@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from random import Random
 from typing import Any, TypeVar
 
 from twisted.internet.base import DelayedCall
@@ -15,6 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.members.services import ServingMember, methods_for_keys
 from tests.support.protocols.fakes import Wire
 from twistedkv.api.http.site import HTTPSite
+from twistedkv.client.transport import channel as channels
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import NotForLearnerError
@@ -149,6 +151,8 @@ class MemoryClusterCase(SynchronousTestCase):
         self.cluster = MemoryCluster()
         self.member = self.cluster.member
         self.channels: list[Channel] = []
+        random = Random(0)  # All channels of a test share it, so their jitter differs, and is the same in each run.
+        self.patch(channels, "SystemRandom", lambda: random)
         self._background: list[Deferred[Any]] = []
 
     def tearDown(self) -> None:

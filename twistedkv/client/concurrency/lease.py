@@ -26,7 +26,7 @@ from twistedkv.pb.rpc_pb2 import (
 from twistedkv.scheduling.backoff import Backoff
 
 _RENEWALS_PER_TTL: Final = 3  # Renewing this often leaves time for another attempt on another server.
-_PAUSE_S: Final = 0.1  # The shortest pause between attempts.
+_PAUSE_S: Final = 0.1  # The first pause between attempts, without jitter.
 _WAKE_S: Final = 1.0  # A lost lease is reported within this time after a suspended machine resumes.
 
 _log = Logger()
@@ -177,7 +177,7 @@ class _Renewal:
 
     async def _renew(self) -> LeaseKeepAliveResponse:
         """Ask for a renewal until a server answers, or until the lease may have expired."""
-        clock, backoff = self._clock, Backoff(_PAUSE_S, self._attempt_s / 2)
+        clock, backoff = self._clock, Backoff(_PAUSE_S, self._attempt_s / 2, self._channel.random)
         until_s = clock.seconds() + self._channel.timeout_s if self._expires_s is None else self._expires_s
         while True:
             asked_s = clock.seconds()
@@ -194,7 +194,7 @@ class _Renewal:
                     await deferLater(clock, max(0.0, until_s - clock.seconds()))
                     return LeaseKeepAliveResponse(ID=self._id)
                 # The pauses grow, to spare a cluster in trouble, and shrink again before the lease expires.
-                await deferLater(clock, max(_PAUSE_S, min(backoff.failed(), (until_s - clock.seconds()) / 2)))
+                await deferLater(clock, min(backoff.failed(), max(_PAUSE_S, (until_s - clock.seconds()) / 2)))
             else:
                 self.renewed(asked_s, response.TTL)
                 return response

@@ -46,7 +46,7 @@ class PersistentTask(ABC):
         self._has_tried = False  # Whether any attempt has succeeded or failed.
         self._failure: Failure | None = None  # Why the work has ended, if it has.
         self._waiting = DeferredGroup[None]()  # The callers that wait for the next change of state.
-        self._backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+        self._backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S, channel.random)
         self._last_error: KVError | None = None
 
     def __repr__(self) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import random
 from collections.abc import Callable
 from math import inf
 from typing import Final, TypeVar
@@ -95,7 +94,8 @@ async def replace_value(
     if attempt >= _ATTEMPTS:
         raise ContentionError
     # The pause is random, so that competing writers do not collide again.
-    await deferLater(channel.reactor, random.uniform(0, backoff_s(_FIRST_PAUSE_S, _LONGEST_PAUSE_S, attempt)))
+    pause_s = channel.random.uniform(0, backoff_s(_FIRST_PAUSE_S, _LONGEST_PAUSE_S, attempt))
+    await deferLater(channel.reactor, pause_s)
     return False
 
 

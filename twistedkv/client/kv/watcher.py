@@ -91,7 +91,7 @@ class Watcher:
         # The call that the iteration is waiting for, unless it is waiting for the stream.
         self._calling: Deferred[Any] | None = None
         self._fragments: WatchResponse | None = None
-        self._backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+        self._backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S, channel.random)
         self._last_reason = ""
         self.cancel_reason = ""
         self._has_warned = False  # Whether the current outage has been logged as a warning.
@@ -172,7 +172,7 @@ class Watcher:
 
     async def _open(self) -> StreamingCall[WatchRequest, WatchResponse]:
         if self._backoff.delay_s:
-            await deferLater(self._channel.reactor, self._backoff.delay_s)
+            await deferLater(self._channel.reactor, self._backoff.next_delay_s())
         stream = await self._channel.stream(WATCH, require_leader=True)
         stream.send(WatchRequest(create_request=self._request))
         return stream

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from functools import partial
 from math import inf
+from random import Random, SystemRandom
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from twisted.internet.defer import CancelledError, TimeoutError
@@ -94,6 +95,7 @@ class Channel:
         advice: added to the error if no server can be reached.
         members: the member list for auto-sync, which the channel keeps current and uses for failover; None for no
             auto-sync.
+        random: the source of the jitter between attempts; by default the system's, which differs after a fork.
     """
 
     def __init__(
@@ -115,11 +117,13 @@ class Channel:
         context: SecuringContext | None = None,
         advice: str = "",
         members: KnownMembers | None = None,
+        random: Random | None = None,
     ) -> None:
         if not endpoints:
             raise ValueError("at least one endpoint is needed")
         self.endpoints = tuple(endpoints)
         self.reactor = reactor = steady(reactor)
+        self.random = random or SystemRandom()
         self.timeout_s = timeout_s
         self.connect_timeout_s = connect_timeout_s
         self.wait_for_ready = wait_for_ready
@@ -133,7 +137,7 @@ class Channel:
         self.write_batch = WriteBatch(reactor)
         self.refusals = RefusalCache(reactor)
         self.cleanup = CleanupQueue(reactor)
-        self._pacer = RetryPacer(reactor)
+        self._pacer = RetryPacer(reactor, self.random)
         self._login = (user, password) if user else None
         # None means that the channel must log in first. "" means that authentication is disabled.
         self._token = token or None
@@ -169,7 +173,7 @@ class Channel:
         single._selector = LinkSelector(single, [endpoint])
         single._members, single.auto_sync = None, AutoSync(None, self.reactor)
         single.cleanup = CleanupQueue(self.reactor)
-        single._pacer = RetryPacer(self.reactor)
+        single._pacer = RetryPacer(self.reactor, self.random)
         # This channel must renew the certificate too, because a nightly backup uses no other channel.
         single.renewer = CertificateRenewer(single, self._files, self.reactor)
         return single
@@ -413,7 +417,7 @@ class _Search:
         self._until_s = until_s
         self._connect_until_s = min(until_s, channel.reactor.seconds() + channel.connect_timeout_s)
         self._advice = advice
-        self._backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+        self._backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S, channel.random)
         self._errors: dict[ServerLink, KVError] = {}  # The latest error of each server.
         self.tried: set[ServerLink] = set()
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from math import inf
-from random import uniform
+from random import Random
 from typing import Final
 
 from twisted.internet.defer import Deferred
@@ -37,8 +37,9 @@ class _Queue:
 class RetryPacer:
     """Queues a channel's rate-limited calls, and lets them retry no faster than the limit allows."""
 
-    def __init__(self, clock: IReactorTime) -> None:
+    def __init__(self, clock: IReactorTime, random: Random) -> None:
         self._clock = clock
+        self._random = random
         self._queues: dict[str, _Queue] = {}  # The key is the error's reason, which names the limit. No queue is empty.
 
     async def wait(self, error: RateLimitedError, earlier_refusals: int, until_s: float) -> bool:
@@ -47,7 +48,7 @@ class RetryPacer:
         # Back off, because other processes may use the same limit, and this queue does not know their calls.
         if earlier_refusals:
             longest_s = backoff_s(interval_s, _LONGEST_BACKOFF_S, earlier_refusals)
-            await deferLater(clock, max(min(uniform(0, longest_s), until_s - clock.seconds()), 0))
+            await deferLater(clock, max(min(self._random.uniform(0, longest_s), until_s - clock.seconds()), 0))
         left_s = until_s - clock.seconds()
         if left_s <= 0:
             return False
@@ -55,7 +56,7 @@ class RetryPacer:
         timeout = clock.callLater(left_s, turn.callback, False) if left_s < inf else None
         queue = self._queues.get(error.reason)
         if queue is None:
-            queue = self._queues[error.reason] = _Queue(interval_s, clock.seconds() + _jittered(interval_s))
+            queue = self._queues[error.reason] = _Queue(interval_s, clock.seconds() + self._stretched(interval_s))
             self._schedule(queue)
         queue.turns[turn] = None
         try:
@@ -83,11 +84,10 @@ class RetryPacer:
         now_s = self._clock.seconds()
         queue.due_s = min(max(queue.due_s, now_s - max(1 - queue.interval_s, 0)), now_s)
         while queue.turns and queue.due_s <= now_s:
-            queue.due_s += _jittered(queue.interval_s)
+            queue.due_s += self._stretched(queue.interval_s)
             next(iter(queue.turns)).callback(True)
         if queue.turns:
             self._schedule(queue)
 
-
-def _jittered(interval_s: float) -> float:
-    return interval_s * uniform(1, _JITTER)
+    def _stretched(self, interval_s: float) -> float:
+        return interval_s * self._random.uniform(1, _JITTER)

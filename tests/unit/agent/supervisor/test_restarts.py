@@ -111,6 +111,7 @@ class TurnTests(MemoryClusterCase):
         self.successResultOf(waiting)
         self.assertTrue(turn.is_cut_off)
         self.cluster.down.clear()
+        self.cluster.advance(3)  # The revocation of the lease waits for its next attempt.
 
     def test_no_permission(self) -> None:
         """A user who may not lock waits at random, after one request, and is told once what to grant."""

@@ -17,6 +17,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import LASTING
 from twistedkv.errors import Code, KVError, PermissionDeniedError, QuotaExceededError
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
+from twistedkv.scheduling.backoff import jittered
 
 # With more services than this, all share one watch, which also gets the changes of the services between them.
 _MAX_SEPARATE: Final = 8
@@ -79,7 +80,7 @@ class RegistrationWatches:
                 if error.code in LASTING or isinstance(error, QuotaExceededError):
                     self._missed(self._keys[key_range])  # Comparing the keys shows what is refused.
                     pause_s = _REFUSED_PAUSE_S
-            await deferLater(self._channel.reactor, pause_s)
+            await deferLater(self._channel.reactor, jittered(pause_s, self._channel.random))
 
     async def _watch(self, key_range: KeyRange) -> None:
         request = WatchCreateRequest(key=key_range.start, range_end=key_range.end)
