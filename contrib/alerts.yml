@@ -131,7 +131,8 @@ groups:
           summary: Disk syncs of {{ $labels.instance }} take up to {{ $value | humanizeDuration }}.
           description: >-
             Every write waits for the disks of a majority of members. Use `iotop` to find other programs that use the
-            disk, or move the log to a faster disk: stop the member, move the directory, and set --wal-dir.
+            disk, or move the log to a faster disk: stop the member, move the directory, and set --wal-dir. With
+            --log-in-storage, check the database server and the network to it instead.
 
       - alert: KVDatabaseNearQuota
         # Fires when the database uses more than 80 % of its quota.

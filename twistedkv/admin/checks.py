@@ -21,7 +21,10 @@ from twistedkv.admin.facts import (
     count_votes,
     label_of,
     names_of,
+    only_on,
+    with_status,
 )
+from twistedkv.admin.latency import check_disks, check_round_trips
 from twistedkv.admin.links import as_peers_see, check_links
 from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.admin.stuck import check_stuck
@@ -34,10 +37,6 @@ from twistedkv.quotas.admin import HIGH, QuotaKind
 
 _MIN_SKEW_S: Final = 1.0  # Smaller differences cannot be measured.
 _EXPIRES_SOON: Final = timedelta(days=30)
-# Source: etcd's FAQ and hardware guide: 99 % of all writes should be faster.
-_MAX_SYNC_S: Final = 0.010
-_MAX_COMMIT_S: Final = 0.025
-_MIN_WRITES: Final = 100
 _FULL: Final = 0.8  # A warning is given when this fraction of the quota, or of the limit of open files, is used.
 # A warning is given when more than this fraction of the database file, and more than _WASTED_BYTES, is unused.
 _WASTED: Final = 0.5
@@ -68,7 +67,7 @@ def waits_for_v2(member_id: int, statuses: Iterable[pb.StatusResponse]) -> bool:
 
 def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
     voters, up, quorum = count_votes(facts.members)
-    statuses = [status for _, status in _with_status(facts)]
+    statuses = [status for _, status in with_status(facts)]
     for member in facts.members:
         if member.is_replica and not member.is_up:
             continue  # The cluster does not depend on a replica; see _check_learners().
@@ -107,7 +106,7 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _check_learners(facts: ClusterFacts) -> Iterator[Finding]:
-    has_leader = any(status.leader for _, status in _with_status(facts))
+    has_leader = any(status.leader for _, status in with_status(facts))
     for member in facts.members:
         name, remove = label_of(member.name.removesuffix(REPLICA_SUFFIX)), f"`tkv member remove {member.member_id:x}`"
         if member.is_plain_learner and member.is_up:
@@ -171,7 +170,7 @@ def _failure_count(count: int) -> str:
 
 
 def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
-    views = [(member, status.leader) for member, status in _with_status(facts) if not member.is_replica]
+    views = [(member, status.leader) for member, status in with_status(facts) if not member.is_replica]
     # A member that is stuck may not have heard of its successor.
     leaders = {leader for member, leader in views if not member.is_stuck} or {leader for _, leader in views}
     names = {member.member_id: member.label for member in facts.members}
@@ -194,7 +193,7 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
         elif quorum > 1:
             advice = "It hands over automatically as soon as another member can take over"
             yield Finding(Severity.WARNING, f"{names[leader]} is the leader, although it is stuck", advice)
-    for member, _ in _with_status(facts):
+    for member, _ in with_status(facts):
         changes = member.metrics.get("etcd_server_leader_changes_seen_total", 0)
         started_s = member.metrics.get("process_start_time_seconds", 0)
         hours = max(1.0, (facts.now.timestamp() - started_s) / _HOUR_S)
@@ -208,13 +207,13 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _check_versions(facts: ClusterFacts) -> Iterator[Finding]:
-    releases = {member.label: member.release for member, _ in _with_status(facts)}
+    releases = {member.label: member.release for member, _ in with_status(facts)}
     listed = ", ".join(f"{name} {release}" for name, release in releases.items())
-    targets = {status.downgradeInfo.targetVersion for _, status in _with_status(facts) if status.downgradeInfo.enabled}
+    targets = {status.downgradeInfo.targetVersion for _, status in with_status(facts) if status.downgradeInfo.enabled}
     if targets:
         target = min(targets)
         advice = "Install that version on one member at a time, or run `tkv downgrade cancel`"
-        newer = [member.label for member, status in _with_status(facts) if status.storageVersion not in ("", target)]
+        newer = [member.label for member, status in with_status(facts) if status.storageVersion not in ("", target)]
         if newer:  # The older etcd would refuse to start.
             advice = f"Do not install it yet. Start all members, and wait for the storage version of {', '.join(newer)}"
         yield Finding(Severity.WARNING, f"the cluster is being downgraded to {target}: {listed}", advice)
@@ -226,15 +225,15 @@ def _check_versions(facts: ClusterFacts) -> Iterator[Finding]:
     elif releases:
         release = next(iter(releases.values()))
         # A status has only etcd's version, so the release is known only from the metrics.
-        known = [member for member, _ in _with_status(facts) if member.probe is not None]
+        known = [member for member, _ in with_status(facts) if member.probe is not None]
         if len(known) == len(facts.members):
             yield Finding(Severity.OK, f"all members run {release}")
         elif known:
-            yield Finding(Severity.OK, f"the release is {release}{_only_on(known, facts)}")
+            yield Finding(Severity.OK, f"the release is {release}{only_on(known, facts)}")
 
 
 def _check_v2(facts: ClusterFacts) -> Iterator[Finding]:
-    errors = (error for _, status in _with_status(facts) for error in status.errors)
+    errors = (error for _, status in with_status(facts) for error in status.errors)
     waiting = next((error for error in errors if error.startswith(MEMBER_WAITS)), "")
     if waiting:
         advice = "Copy the keys to the v3 API with `tkv v2 export`, and then run `tkv v2 delete`"
@@ -266,7 +265,7 @@ def _check_alarms(facts: ClusterFacts) -> Iterator[Finding]:
 def _check_space(facts: ClusterFacts) -> Iterator[Finding]:
     highest = 0.0
     measured = []
-    for member, status in _with_status(facts):
+    for member, status in with_status(facts):
         quota = status.dbSizeQuota or member.metrics.get("etcd_server_quota_backend_bytes", 0)
         share = status.dbSize / quota if quota > 0 else 0.0
         highest = max(highest, share)
@@ -283,7 +282,7 @@ def _check_space(facts: ClusterFacts) -> Iterator[Finding]:
             text = f"{size_text(wasted)} of the {size_text(status.dbSize)} in the database of {member.label} are unused"
             yield Finding(Severity.WARNING, text, "Run `tkv defrag --cluster`")
     if measured and highest < _FULL:
-        yield Finding(Severity.OK, f"at most {highest:.0%} of the database's quota is used{_only_on(measured, facts)}")
+        yield Finding(Severity.OK, f"at most {highest:.0%} of the database's quota is used{only_on(measured, facts)}")
 
 
 def _check_quotas(facts: ClusterFacts) -> Iterator[Finding]:
@@ -318,7 +317,7 @@ def _check_quotas(facts: ClusterFacts) -> Iterator[Finding]:
         # Without the role root, the members show only some quotas.
         text = f"all prefixes and users that you may see are below {HIGH:.0%} of their limits"
         yield Finding(
-            Severity.OK, text + _only_on([member for member in facts.members if member.name in report.members], facts)
+            Severity.OK, text + only_on([member for member in facts.members if member.name in report.members], facts)
         )
 
 
@@ -336,7 +335,7 @@ def _check_clocks(facts: ClusterFacts) -> Iterator[Finding]:
             text = f"the clock of {member.label} is {abs(skew_s):.0f} s {side} the clock of this machine"
             yield Finding(Severity.WARNING, text, "Synchronize both with NTP, for example with chrony")
     if measured and not is_skewed:
-        yield Finding(Severity.OK, f"the clocks are synchronized{_only_on(measured, facts)}")
+        yield Finding(Severity.OK, f"the clocks are synchronized{only_on(measured, facts)}")
 
 
 def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
@@ -365,7 +364,7 @@ def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
         yield Finding(Severity.OK, f"all certificates are valid until {soonest:%Y-%m-%d}{exception}")
     plain = [
         member.label
-        for member, _ in _with_status(facts)
+        for member, _ in with_status(facts)
         if any(not url.secure and url.host not in LOOPBACK_HOSTS for url in member.endpoints)
     ]
     if plain:
@@ -382,38 +381,9 @@ def _has_unseen_certificates(member: MemberFacts) -> bool:
     return has_tls and not member.metrics.samples(CERTIFICATE_ENDS)
 
 
-def _check_disks(facts: ClusterFacts) -> Iterator[Finding]:
-    for member, _ in _with_status(facts):
-        if member.probe is None:
-            advice = (
-                "With --listen-client-http-urls, a member returns its metrics only there. They are found if "
-                "--advertise-client-urls has one of these URLs, too"
-            )
-            text = f"the load and disk latency of {member.label} are unknown: {member.probe_error}"
-            yield Finding(Severity.WARNING, text, advice)
-    is_slow = False
-    for operation, name, limit_s in (
-        ("log syncs", "etcd_disk_wal_fsync_duration_seconds", _MAX_SYNC_S),
-        ("database commits", "etcd_disk_backend_commit_duration_seconds", _MAX_COMMIT_S),
-    ):
-        measured = [
-            member for member, _ in _with_status(facts) if member.metrics.get(f"{name}_count", 0) >= _MIN_WRITES
-        ]
-        took_s = {member.label: member.metrics.quantile_s(name, 0.99) or 0.0 for member in measured}
-        slow = [f"{member} up to {p99_s * 1000:.0f} ms" for member, p99_s in took_s.items() if p99_s > limit_s]
-        if slow:
-            is_slow = True
-            text = f"{operation} are slow: {', '.join(slow)}; they should take at most {limit_s * 1000:.0f} ms"
-            advice = "Give each member a fast SSD of its own, and check what else uses its disk and CPU"
-            yield Finding(Severity.WARNING, text, advice)
-        elif took_s and not is_slow:
-            text = f"99 % of the {operation} take at most {max(took_s.values()) * 1000:.0f} ms"
-            yield Finding(Severity.OK, text + _only_on(measured, facts))
-
-
 def _check_load(facts: ClusterFacts) -> Iterator[Finding]:
-    newest = max((status.raftIndex for _, status in _with_status(facts)), default=0)
-    for member, status in _with_status(facts):
+    newest = max((status.raftIndex for _, status in with_status(facts)), default=0)
+    for member, status in with_status(facts):
         lag = newest - status.raftAppliedIndex
         if lag > _MAX_LAG:
             advice = "It may still be catching up. Otherwise, check its disk, CPU and network"
@@ -458,21 +428,13 @@ def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
         yield Finding(Severity.OK, f"the newest automatic backup is {age_text(max(min(ages_s), 0))} old")
 
 
-def _only_on(checked: Sequence[MemberFacts], facts: ClusterFacts) -> str:
-    """A suffix for a finding that names the members which were checked; empty if all members were."""
-    return "" if len(checked) == len(facts.members) else f" on {names_of(checked)}"
-
-
-def _with_status(facts: ClusterFacts) -> list[tuple[MemberFacts, pb.StatusResponse]]:
-    return [(member, member.status) for member in facts.members if member.status is not None]
-
-
 _CHECKS: Final[tuple[Callable[[ClusterFacts], Iterator[Finding]], ...]] = (
     _check_members,
     _check_learners,
     _check_standbys,
     _check_leader,
     check_links,
+    check_round_trips,
     _check_versions,
     _check_v2,
     _check_alarms,
@@ -483,7 +445,7 @@ _CHECKS: Final[tuple[Callable[[ClusterFacts], Iterator[Finding]], ...]] = (
     _check_clocks,
     _check_certificates,
     check_keys,
-    _check_disks,
+    check_disks,
     _check_load,
     _check_backups,
 )

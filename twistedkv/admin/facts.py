@@ -187,6 +187,16 @@ def names_of(members: Iterable[MemberFacts]) -> str:
     return ", ".join({member.member_id: member.label for member in members}.values())
 
 
+def only_on(checked: Sequence[MemberFacts], facts: ClusterFacts) -> str:
+    """A suffix for a finding that names the members which were checked; empty if all members were."""
+    return "" if len(checked) == len(facts.members) else f" on {names_of(checked)}"
+
+
+def with_status(facts: ClusterFacts) -> list[tuple[MemberFacts, pb.StatusResponse]]:
+    """The members that have returned their status, each with that status."""
+    return [(member, member.status) for member in facts.members if member.status is not None]
+
+
 def count_votes(members: Sequence[MemberFacts]) -> tuple[int, int, int]:
     """The number of voting members, of those that respond, and of those needed for a quorum."""
     voters = [member.is_up for member in members if not member.is_learner]

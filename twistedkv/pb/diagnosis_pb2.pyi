@@ -16,30 +16,38 @@ class InspectRequest(_message.Message):
     def __init__(self, skips_links: _Optional[bool] = ...) -> None: ...
 
 class InspectResponse(_message.Message):
-    __slots__ = ("header", "links", "peer_urls", "key", "keys", "common_options")
+    __slots__ = ("header", "links", "peer_urls", "key", "keys", "common_options", "election_timeout_ms", "has_remote_database", "has_remote_log")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     LINKS_FIELD_NUMBER: _ClassVar[int]
     PEER_URLS_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     COMMON_OPTIONS_FIELD_NUMBER: _ClassVar[int]
+    ELECTION_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    HAS_REMOTE_DATABASE_FIELD_NUMBER: _ClassVar[int]
+    HAS_REMOTE_LOG_FIELD_NUMBER: _ClassVar[int]
     header: _rpc_pb2.ResponseHeader
     links: _containers.RepeatedCompositeFieldContainer[Link]
     peer_urls: _containers.RepeatedScalarFieldContainer[str]
     key: str
     keys: _containers.RepeatedScalarFieldContainer[str]
     common_options: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., peer_urls: _Optional[_Iterable[str]] = ..., key: _Optional[str] = ..., keys: _Optional[_Iterable[str]] = ..., common_options: _Optional[_Iterable[str]] = ...) -> None: ...
+    election_timeout_ms: int
+    has_remote_database: bool
+    has_remote_log: bool
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., peer_urls: _Optional[_Iterable[str]] = ..., key: _Optional[str] = ..., keys: _Optional[_Iterable[str]] = ..., common_options: _Optional[_Iterable[str]] = ..., election_timeout_ms: _Optional[int] = ..., has_remote_database: _Optional[bool] = ..., has_remote_log: _Optional[bool] = ...) -> None: ...
 
 class Link(_message.Message):
-    __slots__ = ("member", "url", "error")
+    __slots__ = ("member", "url", "error", "round_trip_seconds")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     URL_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    ROUND_TRIP_SECONDS_FIELD_NUMBER: _ClassVar[int]
     member: int
     url: str
     error: str
-    def __init__(self, member: _Optional[int] = ..., url: _Optional[str] = ..., error: _Optional[str] = ...) -> None: ...
+    round_trip_seconds: float
+    def __init__(self, member: _Optional[int] = ..., url: _Optional[str] = ..., error: _Optional[str] = ..., round_trip_seconds: _Optional[float] = ...) -> None: ...
 
 class RehearseRequest(_message.Message):
     __slots__ = ("patience_seconds",)

@@ -27,6 +27,7 @@ class DoctorTests(CommandCase):
         cluster.start()
         self.server, second = cluster.members
         until("the links work", lambda: "ok: the links between all members" in self.found())
+        self.assertRegex(self.found(), r"ok: round-trip times: m1 to m2 [\d.]+ ms")
         update = ("member", "update", f"{cluster.id_of(second):x}")
         cluster.ctl(*update, f"--peer-urls={second.endpoint},https://127.0.0.1:{free_ports(1)[0]}")
         until("both URLs fail", lambda: self.found().count("problem: m1 cannot reach m2") == 2)

@@ -11,7 +11,7 @@ from twistedkv.api.services.cluster import ClusterService
 from twistedkv.api.services.coordination.election import election_methods
 from twistedkv.api.services.coordination.innercalls import KeyServices
 from twistedkv.api.services.coordination.lock import lock_methods
-from twistedkv.api.services.diagnosis import DiagnosisService, common_options
+from twistedkv.api.services.diagnosis import DiagnosisService
 from twistedkv.api.services.health import health_methods
 from twistedkv.api.services.history import AuthorsService, FindAuthors, HistoryService
 from twistedkv.api.services.kv import KVService
@@ -140,9 +140,9 @@ def all_methods(
     )
     diagnosis = DiagnosisService(
         headers=headers,
-        links=LinkTester(member.cluster),
-        peer_urls=[str(url) for url in member.config.initial_advertise_peer_urls],
-        common_options=common_options(member.config),
+        links=LinkTester(member.cluster, member.host.reactor),
+        config=member.config,
+        has_remote_database=database.is_remote,
         keyring=database.keyring,
         verifier=verifier,
     )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -52,16 +51,14 @@ class DiagnosisService:
     """Implements the Diagnosis service: Inspect and Rehearse.
 
     Args:
-        peer_urls: the peer URLs in the member's options.
-        common_options: see :func:`common_options`.
         keyring: None without encryption.
         verifier: None without ``--backup-dir``.
     """
 
     headers: ResponseHeaders
     links: LinkTester
-    peer_urls: Sequence[str]
-    common_options: Sequence[str]
+    config: Config
+    has_remote_database: bool
     keyring: Keyring | None
     verifier: BackupVerifier | None
 
@@ -72,7 +69,15 @@ class DiagnosisService:
     async def _inspect(self, call: Call) -> bytes:
         """Diagnosis.Inspect. It needs no leader, because a broken link may be the reason why there is none."""
         links = [] if InspectRequest.FromString(call.message).skips_links else await self.links.test()
-        response = InspectResponse(links=links, peer_urls=self.peer_urls, common_options=self.common_options)
+        config = self.config
+        response = InspectResponse(
+            links=links,
+            peer_urls=map(str, config.initial_advertise_peer_urls),
+            common_options=common_options(config),
+            election_timeout_ms=config.election_timeout_ms,
+            has_remote_database=self.has_remote_database,
+            has_remote_log=self.has_remote_database and config.log_in_storage,
+        )
         if self.keyring is not None:
             response.key = self.keyring.current
             response.keys.extend(self.keyring.ids)

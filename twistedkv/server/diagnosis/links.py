@@ -9,18 +9,20 @@ For a member that runs etcd or a release without this test, only the cluster ID 
 from __future__ import annotations
 
 import ssl
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.error import ConnectionDone, ConnectionLost
+from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from twistedkv.config.urls import MemberURL
 from twistedkv.pb.diagnosis_pb2 import Link
 from twistedkv.protocols.http import NO_FIELDS, CompleteResponse
 from twistedkv.protocols.peer.client import PeerDialer, PersistentConnection, UrlPicker
-from twistedkv.protocols.peer.identity import MEMBERS_PATH, get_request, parse_id
+from twistedkv.protocols.peer.identity import MEMBERS_PATH, PROBING_PATH, get_request, parse_id
 from twistedkv.protocols.peer.streams import loss_reason
 from twistedkv.scheduling.deferreds import DeferredGroup, all_of
 from twistedkv.server.parts import ClusterParts
@@ -29,6 +31,8 @@ from twistedkv.server.peersite import PeerRequest
 MEMBER_ID_PATH: Final = "/twistedkv/member-id"
 
 _IDENTIFY_S: Final = 3.0  # This timeout delays the start of a member whose old address drops packets.
+# The timeouts of the requests that measure a round trip. The first one may have to connect, so it does not count.
+_PROBES_S: Final = (5.0, 2.5, 2.5)
 _CLOSED: Final = "it closed the connection without a response, as it does if it refuses a certificate; see its log"
 
 
@@ -56,8 +60,9 @@ async def responder_at(dialer: PeerDialer, url: MemberURL) -> tuple[int, int] | 
 class LinkTester:
     """Tests the links from this member. Concurrent callers share one round, which limits the number of connections."""
 
-    def __init__(self, cluster: ClusterParts) -> None:
+    def __init__(self, cluster: ClusterParts, clock: IReactorTime) -> None:
         self._cluster = cluster
+        self._clock = clock
         self._callers = DeferredGroup[list[Link]]()
         self._is_testing = False
 
@@ -79,13 +84,24 @@ class LinkTester:
         return await all_of(tests)
 
     async def _test(self, member_id: int, url: str) -> Link:
+        measuring = Deferred.fromCoroutine(self._round_trip_s(member_id))
         try:
             error = await self._why_not_reached(member_id, url)
         except CancelledError:
             raise
         except Exception as failure:  # This catches any error of the network or of TLS.
             error = _explained(failure)
-        return Link(member=member_id, url=url, error=error)
+        return Link(member=member_id, url=url, error=error, round_trip_seconds=await measuring)
+
+    async def _round_trip_s(self, member_id: int) -> float:
+        """The shortest of a few round trips to a member; 0 if it does not respond."""
+        took_s = []
+        with suppress(Exception):  # The test of the link reports any error of the network.
+            for timeout_s in _PROBES_S:
+                began_s = self._clock.seconds()
+                await self._cluster.peers.ask(member_id, "GET", PROBING_PATH, timeout_s=timeout_s)
+                took_s.append(self._clock.seconds() - began_s)
+        return min(took_s[1:], default=0.0)
 
     async def _why_not_reached(self, member_id: int, url: str) -> str:
         """What is wrong with the response at ``url``; empty if it comes from that member."""

@@ -3,8 +3,9 @@
 import ssl
 from types import SimpleNamespace
 
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.error import ConnectionDone
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.wires import founder
@@ -16,9 +17,15 @@ _NOT_FOUND = PeerReply(404, {}, b"404 page not found")
 
 class LinkTesterTests(SynchronousTestCase):
     def setUp(self):
-        self.responses = []
+        self.responses, self.round_trips_s, self.clock = [], [], Clock()
         members = SimpleNamespace(listed=lambda: [founder(1), founder(2)])
-        self.tester = LinkTester(SimpleNamespace(member_id=1, membership=members, peers=self))
+        self.tester = LinkTester(SimpleNamespace(member_id=1, membership=members, peers=self), self.clock)
+
+    def ask(self, member_id, method, path, timeout_s):
+        if not self.round_trips_s:
+            return fail(ConnectionDone())
+        self.clock.advance(self.round_trips_s.pop(0))
+        return succeed(PeerReply(200, {}, b""))
 
     def ask_anew(self, member_id, url, path):
         response = self.responses.pop(0)
@@ -36,6 +43,13 @@ class LinkTesterTests(SynchronousTestCase):
         self.assertEqual(self.error_after(_NOT_FOUND, PeerReply(200, {"x-etcd-cluster-id": "c"}, b"[]")), "")
         self.assertIn("member 3a", self.error_after(PeerReply(200, {}, b"3a")))
         self.assertIn("not the peer port", self.error_after(*[PeerReply(200, {}, b"<html>")] * 2))
+
+    def test_round_trip(self):
+        """The shortest one counts, but never the first, which may include a handshake."""
+        for round_trips_s, expected_s in (([0.75, 0.5, 0.25], 0.25), ([0.75, 0.5], 0.5), ([0.75], 0)):
+            self.responses, self.round_trips_s = [PeerReply(200, {}, b"2")], round_trips_s
+            (link,) = self.successResultOf(self.tester.test())
+            self.assertEqual((link.round_trip_seconds, link.error), (expected_s, ""))
 
     def test_no_response(self):
         """Each error has a reason, because an empty one means success."""

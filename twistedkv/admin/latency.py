@@ -1,0 +1,129 @@
+"""Checks what writes wait for: the network between the members, their disks and their databases."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import combinations
+from math import ceil
+from typing import Final, NamedTuple
+
+from twistedkv.admin.facts import ClusterFacts, Finding, MemberFacts, Severity, names_of, only_on, with_status
+from twistedkv.config.options import MAX_ELECTION_TIMEOUT_MS
+from twistedkv.pb.diagnosis_pb2 import InspectResponse
+
+# Source: etcd's tuning guide. The heartbeat interval should be about one round trip, and the election timeout ten.
+_ROUND_TRIPS_PER_ELECTION: Final = 10
+_TOLERANCE: Final = 1.1  # A measurement includes the members' own work, so a link of 100 ms shows a little more.
+_HEARTBEAT_STEP_MS: Final = 100  # The suggested interval is a multiple of the default.
+_MAX_PAIRS: Final = 10  # This many round-trip times are listed, which are all of five members.
+
+# Source: etcd's FAQ and hardware guide: 99 % of all writes should be faster.
+_MAX_SYNC_S: Final = 0.010
+_MAX_COMMIT_S: Final = 0.025
+_MIN_WRITES: Final = 100
+
+_DISK_ADVICE: Final = "Give each member a fast SSD of its own, and check what else uses its disk and CPU"
+_LOG_ADVICE: Final = (
+    "With --log-in-storage, each write waits for the database server. Check the network to it, its load, and its "
+    "synchronous standbys, or run the member in the same zone"
+)
+_DATABASE_ADVICE: Final = (
+    "Check the network to the database server, and its load. Clients do not wait for these commits unless the member "
+    "falls behind"
+)
+
+
+class _RoundTrip(NamedTuple):
+    """The round-trip time between two members."""
+
+    ms: float
+    one: MemberFacts
+    other: MemberFacts
+
+    def __str__(self) -> str:
+        return f"{self.one.label} to {self.other.label} {self.ms:.{1 if self.ms < 10 else 0}f} ms"
+
+
+def check_round_trips(facts: ClusterFacts) -> Iterator[Finding]:
+    """Show the round-trip times, and suggest longer timeouts if the voting members are too far apart."""
+    trips = sorted(_round_trips(facts), key=lambda trip: -trip.ms)
+    if not trips:
+        return
+    others = f", and {len(trips) - _MAX_PAIRS} shorter ones" if len(trips) > _MAX_PAIRS else ""
+    yield Finding(Severity.OK, f"round-trip times: {', '.join(map(str, trips[:_MAX_PAIRS]))}{others}")
+    longest = next((trip for trip in trips if not (trip.one.is_replica or trip.other.is_replica)), None)
+    if longest is None:
+        return
+    needed_ms = min(longest.ms / _TOLERANCE * _ROUND_TRIPS_PER_ELECTION, MAX_ELECTION_TIMEOUT_MS)
+    voters = [member for member in facts.members if not member.is_replica]
+    too_short = [member for member in voters if 0 < _inspection(member).election_timeout_ms < needed_ms]
+    if too_short:
+        heartbeat_ms = ceil(needed_ms / _ROUND_TRIPS_PER_ELECTION / _HEARTBEAT_STEP_MS) * _HEARTBEAT_STEP_MS
+        shortest_ms = min(_inspection(member).election_timeout_ms for member in too_short)
+        text = (
+            f"the election timeout of {names_of(too_short)} is too short for the round trip from {longest}: with "
+            f"{shortest_ms} ms, elections may fail, or replace a healthy leader"
+        )
+        options = f"--heartbeat-interval={heartbeat_ms} --election-timeout={heartbeat_ms * _ROUND_TRIPS_PER_ELECTION}"
+        yield Finding(Severity.WARNING, text, f"Restart all members, one at a time, with `{options}`")
+
+
+def _round_trips(facts: ClusterFacts) -> Iterator[_RoundTrip]:
+    """One time for each pair of members that has measured it. Of both directions, the less delayed one counts."""
+    for one, other in combinations(facts.members, 2):
+        measured_s = [
+            link.round_trip_seconds
+            for source, target in ((one, other), (other, one))
+            for link in _inspection(source).links
+            if link.member == target.member_id and link.round_trip_seconds
+        ]
+        if measured_s:
+            yield _RoundTrip(min(measured_s) * 1000, one, other)
+
+
+def check_disks(facts: ClusterFacts) -> Iterator[Finding]:
+    """Report slow syncs of the log and slow commits of the database, with advice for where each of them is."""
+    for member, _ in with_status(facts):
+        if member.probe is None:
+            advice = (
+                "With --listen-client-http-urls, a member returns its metrics only there. They are found if "
+                "--advertise-client-urls has one of these URLs, too"
+            )
+            text = f"the load and disk latency of {member.label} are unknown: {member.probe_error}"
+            yield Finding(Severity.WARNING, text, advice)
+    syncs = list(_check_writes(facts, "log syncs", "etcd_disk_wal_fsync_duration_seconds", _MAX_SYNC_S, _log_advice))
+    yield from syncs
+    are_syncs_slow = any(finding.level is not Severity.OK for finding in syncs)
+    name = "etcd_disk_backend_commit_duration_seconds"
+    for finding in _check_writes(facts, "database commits", name, _MAX_COMMIT_S, _database_advice):
+        if finding.level is not Severity.OK or not are_syncs_slow:
+            yield finding
+
+
+def _check_writes(
+    facts: ClusterFacts, operation: str, metric: str, limit_s: float, advice_for: Callable[[MemberFacts], str]
+) -> Iterator[Finding]:
+    measured = [member for member, _ in with_status(facts) if member.metrics.get(f"{metric}_count", 0) >= _MIN_WRITES]
+    took_s = [member.metrics.quantile_s(metric, 0.99) or 0.0 for member in measured]
+    slow: dict[str, list[str]] = {}  # The descriptions of the slow members, by advice.
+    for member, p99_s in zip(measured, took_s, strict=True):
+        if p99_s > limit_s:
+            slow.setdefault(advice_for(member), []).append(f"{member.label} up to {p99_s * 1000:.0f} ms")
+    for advice, members in slow.items():
+        text = f"{operation} are slow: {', '.join(members)}; they should take at most {limit_s * 1000:.0f} ms"
+        yield Finding(Severity.WARNING, text, advice)
+    if measured and not slow:
+        text = f"99 % of the {operation} take at most {max(took_s) * 1000:.0f} ms"
+        yield Finding(Severity.OK, text + only_on(measured, facts))
+
+
+def _log_advice(member: MemberFacts) -> str:
+    return _LOG_ADVICE if _inspection(member).has_remote_log else _DISK_ADVICE
+
+
+def _database_advice(member: MemberFacts) -> str:
+    return _DATABASE_ADVICE if _inspection(member).has_remote_database else _DISK_ADVICE
+
+
+def _inspection(member: MemberFacts) -> InspectResponse:
+    return member.inspection or InspectResponse()
