@@ -15,6 +15,7 @@ from functools import partial
 from hashlib import blake2b
 from typing import Final, TypeVar
 
+from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
 from twistedkv.client import methods
@@ -26,6 +27,7 @@ from twistedkv.keyspace.plans.outcome import TransactionProbe
 from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Plan
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.scheduling.deferreds import all_of
 
 TIMEOUT_S: Final = 30.0  # How long to retry while the cluster does not answer, such as during an election.
 _PAUSE_S: Final = 0.5  # The pause between two attempts.
@@ -140,14 +142,17 @@ class PlanExecutor:
     async def _grant_leases(self, request: pb.TxnRequest) -> None:
         """Give the keys that expire their leases. Keys that expire at the same time share one."""
         ends_s = self._plan.ends_s
-        for put in (op.request_put for op in request.success if ends_s and op.request_put.key in ends_s):
-            now_s = time.monotonic()
-            end_s = max(ends_s[put.key], math.ceil(now_s) + 1)  # The time may have passed since the key was read.
-            if end_s not in self._granted:
-                grant = pb.LeaseGrantRequest(TTL=math.ceil(end_s - now_s))
-                response = await self._retrying(partial(self._channel.unary, methods.LEASE_GRANT, grant))
-                self._granted[end_s] = response.ID
+        puts = [op.request_put for op in request.success if ends_s and op.request_put.key in ends_s]
+        earliest_s = math.ceil(time.monotonic()) + 1  # The time may have passed since the key was read.
+        put_ends_s = [max(ends_s[put.key], earliest_s) for put in puts]
+        missing_s = sorted(set(put_ends_s) - self._granted.keys())
+        await all_of([Deferred.fromCoroutine(self._grant(end_s)) for end_s in missing_s])
+        for put, end_s in zip(puts, put_ends_s, strict=True):
             put.lease = self._granted[end_s]
+
+    async def _grant(self, end_s: int) -> None:
+        grant = pb.LeaseGrantRequest(TTL=math.ceil(end_s - time.monotonic()))
+        self._granted[end_s] = (await self._retrying(partial(self._channel.unary, methods.LEASE_GRANT, grant))).ID
 
     async def _commit(self, request: pb.TxnRequest, runs: Mapping[bytes, Sequence[bytes]], earlier: int) -> _Commit:
         """Apply a transaction exactly once."""
