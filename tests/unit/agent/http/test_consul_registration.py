@@ -1,6 +1,7 @@
 """Registration through Consul's API. tests/system/cli/test_consul_registration.py compares it with Consul."""
 
 import json
+from random import Random
 
 from twisted.internet.error import ConnectionDone
 from twisted.internet.testing import StringTransport
@@ -11,8 +12,9 @@ from twistedkv.agent.http.consul import checks, pending, registry, resource
 from twistedkv.agent.http.consul.registry import LEASE_TTL_S, AgentRegistry
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES
 from twistedkv.pb.keys import prefix_range
-from twistedkv.pb.methods import RANGE
+from twistedkv.pb.methods import RANGE, TXN
 from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.protocols.rpc import ServerMethod
 
 WEB = {"ID": "a", "Name": "web", "Port": 80}
 TTL = {"TTL": "30s"}
@@ -160,6 +162,48 @@ class ServiceTests(RegistrationCase):
         self.assertEqual((self.ids(), list(self.keys(STORED))), (["a"], [f"{STORED}a"]))
 
 
+class ConcurrencyTests(RegistrationCase):
+    def random_change(self, random):
+        service, check = random.choice("abcd"), random.choice("wxyz")
+        definition = WEB | {"ID": service, "Port": random.randrange(80, 85), "Check": TTL | {"CheckID": check}}
+        return random.choice(
+            [
+                *[("service/register", definition)] * 3,
+                (f"service/deregister/{service}", None),
+                (f"service/maintenance/{service}?enable={random.choice(['true', 'false'])}", None),
+                ("check/register", TTL | {"Name": check, "ServiceID": service}),
+                (f"check/deregister/{check}", None),
+            ]
+        )
+
+    def outcome(self, changes, *, is_concurrent):
+        """The responses, the agent's view and the stored keys. Afterwards, there are no services."""
+        if is_concurrent:
+            transports = [self.begin_put(*change) for change in changes]
+            self.cluster.advance(3)
+            statuses = [self.received(transport).status for transport in transports]
+        else:
+            statuses = [self.status_of(*change) for change in changes]
+            self.cluster.advance(3)
+        stored = {key: pair.value for key, pair in self.keys(STORED).items()}
+        found = statuses, self.get("agent/services").json, self.statuses(), stored, list(self.keys("service"))
+        for service in "abcd":
+            self.tell(f"service/deregister/{service}")
+        return found
+
+    def test_concurrent_changes_have_the_result_of_their_order(self):
+        for seed in range(25):
+            random = Random(seed)
+            changes = [self.random_change(random) for _ in range(15)]
+            concurrent = self.outcome(changes, is_concurrent=True)
+            self.assertEqual(concurrent, self.outcome(changes, is_concurrent=False), seed)
+
+    def test_limit_counts_the_services_that_are_being_stored(self):
+        self.patch(registry, "MAX_SERVICES", 2)
+        changes = [("service/register", WEB | {"ID": name, "Port": 80 + n}) for n, name in enumerate("abc")]
+        self.assertEqual(self.outcome(changes, is_concurrent=True)[0], [200, 200, 400])
+
+
 class HealthTests(RegistrationCase):
     def test_ttl_restarts_with_each_heartbeat(self):
         self.register(Check=TTL)
@@ -305,6 +349,24 @@ class OutageTests(RegistrationCase):
         self.assertEqual((self.ids(), self.ids("")), (["b"], ["b", "c"]))
         stored = {key: json.loads(pair.value)["Port"] for key, pair in self.keys(STORED).items()}
         self.assertEqual(stored, {f"{STORED}b": 82, f"{STORED}c": 83})
+
+    def test_changes_during_an_outage_are_stored_concurrently(self):
+        """After the first one, all others are sent before any of them is answered."""
+        self.cluster.stop(1)
+        for number in range(20):
+            self.register(ID=f"s{number}", Port=80 + number)
+        held, service = [], self.cluster.methods[TXN.path].service
+
+        def hold_definitions(call):
+            if STORED.encode() in call.message and f"{STORED}s0".encode() not in call.message:
+                held.append(call)
+            else:
+                service(call)
+
+        self.cluster.replace(ServerMethod(TXN, hold_definitions))
+        self.cluster.down.clear()
+        self.cluster.advance(4)
+        self.assertEqual(len(held), 19)
 
     def test_registration_succeeds_if_its_write_gets_no_response(self):
         self.cluster.silent.add(1)

@@ -6,9 +6,12 @@ once, and some ignore an error.
 
 from __future__ import annotations
 
-from collections import deque
+from collections.abc import Iterator
 from http import HTTPStatus
+from itertools import count, islice
 from typing import Final
+
+from twisted.internet.defer import Deferred
 
 from twistedkv.agent.http.consul.query import ConsulRequestError
 from twistedkv.agent.messages import say
@@ -18,20 +21,25 @@ from twistedkv.client.transport.retry import is_temporary
 from twistedkv.errors import KVError
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import TxnRequest
+from twistedkv.scheduling.deferreds import all_of
 
 MAX_PENDING_WRITES: Final = 2000
 
 
 class PendingWrites:
-    """Sends transactions in order, and keeps them while the cluster is down. Each must be safe to repeat."""
+    """Sends transactions, and keeps them while the cluster is down.
+
+    Each must be safe to repeat, and may only put or delete single keys. The changes of a key keep their order.
+    """
 
     def __init__(self, channel: Channel, catalog: Catalog) -> None:
         self._channel = channel
         self._catalog = catalog
-        self._requests: deque[TxnRequest] = deque()
+        self._requests: dict[int, TxnRequest] = {}  # The pending transactions by number, oldest first.
+        self._numbers = count()
 
     async def write(self, request: TxnRequest) -> None:
-        """Send a transaction, or keep it for :meth:`flush`. Calls must not overlap.
+        """Send a transaction, or keep it for :meth:`flush`. Calls that change the same key must not overlap.
 
         Raises:
             KVError: the cluster has rejected it.
@@ -44,19 +52,34 @@ class PendingWrites:
             raise ConsulRequestError(f"No cluster leader: {reason}", HTTPStatus.INTERNAL_SERVER_ERROR)
         if not self._requests:
             say("the cluster cannot be reached; changes of services are lost if this agent stops before it is back")
-        self._requests.append(request)
+        self._requests[next(self._numbers)] = request
 
     async def flush(self) -> None:
-        """Send the pending transactions, as far as the cluster is back."""
-        while self._requests:
-            try:
-                if not await self._send(self._requests[0]):
-                    return
-            except KVError as error:
-                say(f"the cluster has rejected a change of a service, so it is not stored: {error}")
-            self._requests.popleft()
-            if not self._requests:
-                say("no more changes of services are waiting for the cluster")
+        """Send the pending transactions, as far as the cluster is back. Unrelated ones are sent concurrently."""
+        numbers = list(islice(self._requests, 1))  # The first one shows whether the cluster is back.
+        while numbers and all(await all_of([Deferred.fromCoroutine(self._flush_one(number)) for number in numbers])):
+            numbers = list(self._independent())
+
+    def _independent(self) -> Iterator[int]:
+        """The pending transactions that change no key of an earlier one."""
+        earlier: set[bytes] = set()
+        for number, request in self._requests.items():
+            keys = {operation.request_put.key or operation.request_delete_range.key for operation in request.success}
+            if earlier.isdisjoint(keys):
+                yield number
+            earlier |= keys
+
+    async def _flush_one(self, number: int) -> bool:
+        """Returns False if the transaction is still pending."""
+        try:
+            if not await self._send(self._requests[number]):
+                return False
+        except KVError as error:
+            say(f"the cluster has rejected a change of a service, so it is not stored: {error}")
+        del self._requests[number]
+        if not self._requests:
+            say("no more changes of services are waiting for the cluster")
+        return True
 
     async def _send(self, request: TxnRequest) -> bool:
         try:

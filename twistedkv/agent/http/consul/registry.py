@@ -10,17 +10,18 @@ definition is also stored in a key without a lease, and read at the next start:
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from http import HTTPStatus
-from typing import Any, Final, TypeVar
+from typing import Final
 
 from twisted.internet import defer
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
+from twistedkv.agent.http.consul.changequeue import ChangeQueue, Names
 from twistedkv.agent.http.consul.checks import AgentCheck
 from twistedkv.agent.http.consul.definitions import CRITICAL, PASSING, CheckDefinition, ServiceDefinition
 from twistedkv.agent.http.consul.details import NODE_MAINTENANCE, CheckLabel
@@ -41,7 +42,6 @@ from twistedkv.errors import PermissionDeniedError
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest
-from twistedkv.scheduling.deferreds import shielded
 
 AGENTS: Final = b"consul/agents/"
 MAX_SERVICES: Final = 1000
@@ -50,8 +50,6 @@ LEASE_TTL_S: Final = 10
 _LOAD_TIMEOUT_S: Final = 5.0
 _CATALOG_TIMEOUT_S: Final = 1.0
 _UPKEEP_INTERVAL_S: Final = 1.0
-
-T = TypeVar("T")
 
 _Changes = Mapping[str, ServiceDefinition | None]  # The new definitions by service ID. None removes a service.
 
@@ -63,6 +61,7 @@ class LocalService:
     definition: ServiceDefinition
     checks: tuple[AgentCheck, ...]
     spec: RegistrationSpec
+    names: Names  # See _names_of().
 
     def check(self, check_id: str) -> AgentCheck:
         """The check with an ID, which must exist."""
@@ -106,7 +105,8 @@ class AgentRegistry(PersistentTask):
         self._owners: dict[str, LocalService] = {}  # The service to which each check belongs, by check ID.
         self._registrations = _LastingRegistrations(channel, "register the services", (), LEASE_TTL_S, drain_s=0)
         self._writes = PendingWrites(channel, catalog)
-        self._lock = DeferredLock()
+        self._changes = ChangeQueue(self._related)
+        self._arriving: set[str] = set()  # The IDs of the new services that are being stored.
 
     async def until_loaded(self) -> None:
         """Wait for the stored definitions, because applications may start with the agent. Raises ConsulRequestError."""
@@ -139,11 +139,11 @@ class AgentRegistry(PersistentTask):
             return self._making_room_for(definition.with_checks([*kept, *definition.checks]))
 
         self._renew(definition.checks)
-        await self._change(changes)
+        await self._change(_names_of(definition), changes)
 
     async def deregister(self, service_id: str) -> None:
         """Remove a service, if it exists, and end its maintenance."""
-        await self._change(lambda: {service_id: None} if service_id in self.services else {})
+        await self._change({("service", service_id)}, lambda: {service_id: None} if service_id in self.services else {})
 
     async def register_check(self, service_id: str, check: CheckDefinition) -> None:
         """Add or change a check of a service."""
@@ -153,11 +153,11 @@ class AgentRegistry(PersistentTask):
             return self._making_room_for(definition.with_checks([*definition.checks, check]))
 
         self._renew([check])
-        await self._change(changes)
+        await self._change({("service", service_id), ("check", check.id)}, changes)
 
     async def deregister_check(self, check_id: str) -> None:
         """Remove a check, if it exists."""
-        await self._change(lambda: dict(self._without_checks({check_id})))
+        await self._change({("check", check_id)}, lambda: dict(self._without_checks({check_id})))
 
     async def heartbeat(self, check_id: str, status: str, output: str) -> None:
         """Set the status of a TTL check."""
@@ -184,7 +184,7 @@ class AgentRegistry(PersistentTask):
                 await self._writes.write(TxnRequest(compare=[key.is_missing], success=[key.put(value)]))
             return service
 
-        service = await self._in_turn(change)
+        service = await self._changes.run({("service", service_id)}, change)
         await self._until_shown(lambda: self._is_shown(service) and self._is_disabled(service) == (reason is not None))
 
     async def set_node_maintenance(self, reason: str | None) -> None:
@@ -199,7 +199,7 @@ class AgentRegistry(PersistentTask):
             self.services = {name: self._local(each.definition, each.checks) for name, each in self.services.items()}
             self._publish()
 
-        await self._in_turn(change)
+        await self._changes.run({"node"}, change)
         await self._until_shown(lambda: all(map(self._is_shown, self.services.values())))
 
     # --- the start and the end ---------------------------------------------------------------------------------------
@@ -270,7 +270,11 @@ class AgentRegistry(PersistentTask):
         changes: dict[str, ServiceDefinition | None] = dict(self._without_checks(set(definition.details.checks)))
         key = definition.instance.key
         replaced = [service_id for service_id, service in self.services.items() if service.spec.key == key]
-        if len(self.services) >= MAX_SERVICES and not replaced and definition.id not in self.services:
+        if (
+            len(self.services) + len(self._arriving) >= MAX_SERVICES
+            and not replaced
+            and definition.id not in self.services
+        ):
             advice = "deregister those that have ended, or use several agents"
             raise ConsulRequestError(f"An agent can have up to {MAX_SERVICES} services: {advice}")
         return changes | dict.fromkeys(replaced) | {definition.id: definition}
@@ -288,12 +292,12 @@ class AgentRegistry(PersistentTask):
                 definition.with_checks([each for each in definition.checks if each.id not in check_ids]),
             )
 
-    def _in_turn(self, change: Callable[[], Coroutine[Any, Any, T]]) -> Deferred[T]:
-        """Make one change at a time. It goes on if its client disconnects, because it may have been stored already."""
-        return shielded(self._lock.run(change))
+    def _related(self, names: Names) -> Names:
+        """These names, and all names of the services that have one of them."""
+        return {*names}.union(*(each.names for each in self.services.values() if not each.names.isdisjoint(names)))
 
-    async def _change(self, changes_of: Callable[[], _Changes]) -> None:
-        added, removed = await self._in_turn(lambda: self._commit(changes_of()))
+    async def _change(self, names: Names, changes_of: Callable[[], _Changes]) -> None:
+        added, removed = await self._changes.run(names, lambda: self._commit(changes_of()))
         await self._until_shown(lambda: all(map(self._is_shown, added)) and not any(map(self._is_listed, removed)))
 
     async def _commit(self, wanted: _Changes) -> tuple[list[LocalService], list[Instance]]:
@@ -311,8 +315,14 @@ class AgentRegistry(PersistentTask):
             if service_id in before and (new is None or new.instance.key != before[service_id].spec.key):
                 removed.append(before[service_id].definition.instance)
                 request.success.append(Key(maintenance_key(removed[-1])).delete())
-        await self._writes.write(request)
+        arriving = changes.keys() - before.keys()
+        self._arriving |= arriving
+        try:
+            await self._writes.write(request)
+        finally:
+            self._arriving -= arriving
 
+        before = self.services  # Other services may have changed meanwhile.
         states = {check.definition.id: check for name in changes if name in before for check in before[name].checks}
         added = [self._local(new, tuple(self._continued_checks(new, states))) for new in changes.values() if new]
         self.services = {name: each for name, each in before.items() if name not in changes}
@@ -342,7 +352,9 @@ class AgentRegistry(PersistentTask):
         if self.node_maintenance is not None:
             maintenance = CheckDefinition(NODE_MAINTENANCE, CheckLabel(NODE_MAINTENANCE))
             monitors.append(self._check(definition, maintenance, CRITICAL, self.node_maintenance))
-        return LocalService(definition, checks, RegistrationSpec.of(definition.instance, monitors))
+        return LocalService(
+            definition, checks, RegistrationSpec.of(definition.instance, monitors), _names_of(definition)
+        )
 
     def _publish(self) -> None:
         self._owners = {check.definition.id: service for service in self.services.values() for check in service.checks}
@@ -381,3 +393,8 @@ class AgentRegistry(PersistentTask):
     def _is_disabled(self, service: LocalService) -> bool:
         status = self.status(service.definition.instance)
         return status is not None and status.maintenance is not None
+
+
+def _names_of(definition: ServiceDefinition) -> Names:
+    """All that no two services may have in common: the ID, the name with the address, and the IDs of checks."""
+    return {("service", definition.id), definition.instance.key, *(("check", check.id) for check in definition.checks)}

@@ -7,7 +7,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred, DeferredList, DeferredLock
+from twisted.python.failure import Failure
 
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.discovery.registration.access import RegistrationPermissions, ServiceAccess, registration_denied
@@ -25,10 +26,12 @@ from twistedkv.errors import (
 )
 from twistedkv.pb.methods import LEASE_REVOKE, TXN
 from twistedkv.pb.rpc_pb2 import LeaseRevokeRequest, RequestOp, TxnRequest
+from twistedkv.scheduling.slices import in_slices
 
 # The most registrations in one transaction. With three operations for each, this stays below the default --max-txn-ops
 # of 128.
 _MAX_BATCH: Final = 100
+_MAX_WRITTEN: Final = 1_000  # The most registrations in concurrent transactions.
 _ANY_REVISION: Final = 1 << 63  # This is later than any known revision.
 
 
@@ -158,7 +161,7 @@ class RegistrationWriter:
                 self._settle(state)
                 continue
             batch.append(self._prepare(state, operations))
-            if len(batch) == _MAX_BATCH:
+            if len(batch) == _MAX_WRITTEN:
                 break
         return batch
 
@@ -185,7 +188,7 @@ class RegistrationWriter:
 
     async def _write(self, batch: Sequence[_Write]) -> None:
         try:
-            await self._send(batch)
+            await self._send_all(batch)
         except LeaseNotFoundError:  # Somebody has revoked the lease, or a backup was restored.
             self.lease.abandon()
         except PermissionDeniedError:
@@ -197,6 +200,13 @@ class RegistrationWriter:
         except (NoSpaceError, QuotaExceededError):
             await self._delete_only()
             raise
+
+    async def _send_all(self, writes: Sequence[_Write]) -> None:
+        """Send concurrent transactions. Raises the first error, but only after all of them have ended."""
+        sending = [Deferred.fromCoroutine(self._send(batch)) for batch in in_slices(writes, _MAX_BATCH)]
+        for _, result in await DeferredList(sending, consumeErrors=True):
+            if isinstance(result, Failure):
+                result.raiseException()
 
     async def _send(self, batch: Sequence[_Write]) -> None:
         request = TxnRequest(success=[RequestOp(request_txn=write.request) for write in batch])
@@ -220,9 +230,8 @@ class RegistrationWriter:
             if self._access(state) is not ServiceAccess.NONE and not state.is_wanted:
                 deletes = [op for op in self._operations(state) if op.HasField("request_delete_range")]
                 writes.append(self._prepare(state, deletes))
-        for start in range(0, len(writes), _MAX_BATCH):
-            with suppress(KVError):
-                await self._send(writes[start : start + _MAX_BATCH])
+        with suppress(KVError):
+            await self._send_all(writes)
 
     async def _probe_permissions(self, services: Collection[str]) -> bool:
         """Ask for the permissions of these services. Returns whether any have changed."""
