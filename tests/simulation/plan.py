@@ -64,6 +64,7 @@ class SimulationPlan:
     quotas: bool = False  # with tenants; the limits of users only apply together with users
     hosts: int = 1  # from which root's clients come; without users, each is a client that takes turns
     batches_leases: bool = True  # otherwise, members forward lease requests as they do to a leader of etcd
+    has_low_limits: bool = True  # otherwise, Raft's windows and the slices of work have their real sizes
 
     @property
     def features(self) -> list[str]:

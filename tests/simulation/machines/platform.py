@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from math import inf
 from random import Random
 from typing import Any
 
@@ -80,6 +81,8 @@ class SimulatedPlatform(Platform):
         return worker.run(blocking)
 
     def new_slicer(self) -> Slicer:
+        if not self._world.plan.has_low_limits:
+            return Slicer(self.reactor, budget_s=inf, shared_budget_s=inf, contention=self.contention)
         size = SliceSize(items=self.random.choice([1, 2, 5]), bytes=200)
         return Slicer(self.reactor, size, budget_s=0, pause_s=0.001, contention=self.contention)
 
@@ -157,6 +160,8 @@ class SimulatedPlatform(Platform):
         """The real parameters, but sometimes with limits so low that they are reached."""
         random = self.random
         real = super().raft_config(config, member_id)
+        if not self._world.plan.has_low_limits:
+            return real
         # If all logs are slow, a few small appends per sync carry fewer entries than the clients propose.
         min_inflight = real.max_inflight if self._world.plan.ordeal == "all logs are slow" else 1
         return replace(

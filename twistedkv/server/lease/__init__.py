@@ -8,6 +8,6 @@ A request goes from ``forward.py`` to the leader's ``primary.py`` in one of two 
   before 1.2. ``peerclient.py`` sends them, and ``peerapi.py`` answers them.
 
 Invariants:
-- A request takes one round trip, however many clients there are: ``tests/simulation/test_distance.py``.
+- A request takes one round trip, however many clients there are: ``tests/simulation/test_roundtrips.py``.
 - A leader renews a lease only while it is sure that it leads: ``tests/unit/server/lease/test_primary.py``.
 """
