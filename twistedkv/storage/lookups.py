@@ -3,13 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from twistedkv.storage.backend import RevisionRow
 from twistedkv.storage.optional import Exposes, optional
 
+
+class FoundRow(NamedTuple):
+    """A row whose value is empty if it was too large to be read, and the real length of its value."""
+
+    row: RevisionRow
+    value_bytes: int
+
+    @property
+    def has_value(self) -> bool:
+        """Whether the value was read."""
+        return len(self.row.value) == self.value_bytes
+
+
 # The row that a key had at a packed revision, or None if the key did not exist then.
-FoundRows = dict[tuple[bytes, int], RevisionRow | None]
+FoundRows = dict[tuple[bytes, int], FoundRow | None]
 
 
 class FindsRows(Protocol):
@@ -19,8 +32,8 @@ class FindsRows(Protocol):
     def rows_at(self, wanted: Sequence[tuple[bytes, int]], max_value_bytes: int) -> FoundRows:
         """For each ``(key, last)``, the result of ``range_at(key, None, last)``.
 
-        It leaves out rows with a larger value than ``max_value_bytes``, and may leave out others. The member reads
-        those one by one.
+        It does not read values that are larger than ``max_value_bytes``. It may leave out any key, which the member
+        then reads alone.
         """
 
     @optional(Exposes.NOTHING)

@@ -73,8 +73,10 @@ class LookupCases(OnDatabase):
         self.change(dict.fromkeys(KEYS[1:3], b"newest"))
         self.backend.write(self.store.take_batch())
         request = RangeRequest(key=KEYS[1], range_end=KEYS[3], revision=5)
+        self.read(request)  # This completes the index.
+        self.statements.clear()
         (chunk,) = self.run_steps(self.store.range(request)).chunks
-        self.assertEqual([pair is None for pair in chunk.pairs], [True, False])
+        self.assertEqual(([pair is None for pair in chunk.pairs], len(self.statements)), ([True, False], 1))
         self.assertEqual(self.read(request), [bytes(100_000), KEYS[2]])
 
     def test_the_remembered_compact_revision_follows_the_database(self):

@@ -40,6 +40,7 @@ from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.consistency import META_LAST_VALUE, add_marks
 from twistedkv.storage.mvcc.fetching import StorageQuery, read_unless_compacted
+from twistedkv.storage.mvcc.replaced import ReplacedPairs
 from twistedkv.storage.mvcc.store import META_LIVE
 
 MAX_CALLS = 4096  # At most this many calls of run_after_flush() may wait or run.
@@ -73,6 +74,8 @@ class MemberDatabase:
         self.is_remote = Capabilities.of(self.backend).is_remote
         self.has_several_primaries = Capabilities.of(self.backend).has_several_primaries
         self._store = self.applier.store
+        if self.is_remote:
+            self._store.replaced = ReplacedPairs()
         self._v2 = self.applier.v2
         # The part of the store's batch that was reported to the write-behind.
         self._reported_rows = self._reported_bytes = 0

@@ -10,14 +10,14 @@ from twisted.trial.unittest import SkipTest
 
 from twistedkv.storage.backend import FROM_KEY, Batch, PagedBackend, last_of, main_of
 from twistedkv.storage.contract.case import EVERYTHING, BackendCase, put, tombstone
-from twistedkv.storage.lookups import FindsRows
+from twistedkv.storage.lookups import FindsRows, FoundRow
 from twistedkv.storage.optional import method_of, overrides
 from twistedkv.storage.paging import UNKNOWN, SizedBackend, columns_at, rows_page, scan_page, surviving_page
 
 _KEYS = "keys_at(…, limit) has to return the first rows of range_at() up to limit, or all if it is 0, with empty values"
 _COUNT = "count_at() has to return the number of rows that range_at() returns"
 _COLUMNS = "columns_at() has to return the fields of keys_at() as lists, and the lengths of the values"
-_ROWS_AT = "rows_at() has to return the row of range_at() or None, and to leave out larger values"
+_ROWS_AT = "rows_at() has to return the row of range_at() or None, without a value that is too large"
 _PAGE = "a page has to end with the row that reaches a limit, and to say whether one was reached"
 
 
@@ -96,10 +96,12 @@ class PagesContract(BackendCase):
         wanted = [(key, last_of(main)) for key in (*keys, b"none") for main in range(1, 32)]
         for count in (0, 1, 5, len(wanted)):
             found = method_of(self.backend, FindsRows.rows_at)(dice.sample(wanted, count), 100)
-            for (key, last), row in found.items():
-                asked = f"{key[-20:]!r}, last={last}"
-                self.assert_result([row] if row else [], self.backend.range_at(key, None, last), _ROWS_AT, asked)
-                self.assert_promise(row is None or len(row.value) <= 100, _ROWS_AT, asked)
+            for (key, last), stored in found.items():
+                expected = [
+                    FoundRow(row if len(row.value) <= 100 else row._replace(value=b""), len(row.value))
+                    for row in self.backend.range_at(key, None, last)
+                ]
+                self.assert_result([stored] if stored else [], expected, _ROWS_AT, f"{key[-20:]!r}, last={last}")
 
     def test_keys_after_many_deleted_ones(self) -> None:
         """However many keys were deleted, the next ones are found."""

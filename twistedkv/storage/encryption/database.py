@@ -35,7 +35,7 @@ from twistedkv.storage.copying import batches_of
 from twistedkv.storage.encryption.authority import reseal_authority
 from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.keyring import MARK, META_ENCRYPTION, OVERHEAD_BYTES, Keyring, MissingKeyError
-from twistedkv.storage.lookups import FoundRows
+from twistedkv.storage.lookups import FoundRow, FoundRows
 from twistedkv.storage.optional import Exposes
 from twistedkv.storage.paging import KeyColumns, Page, scan_page
 from twistedkv.storage.previous import PreviousRow
@@ -396,7 +396,13 @@ class EncryptedBackend:
         return Page(self._open_rows(page.rows), page.more)
 
     def _open_found(self, found: FoundRows) -> FoundRows:
-        return {wanted: row and self._open_rows([row])[0] for wanted, row in found.items()}
+        def opened(stored: FoundRow) -> FoundRow:
+            if not stored.has_value:
+                return stored._replace(value_bytes=self._value_bytes(stored.value_bytes))
+            (row,) = self._open_rows([stored.row])
+            return FoundRow(row, len(row.value))
+
+        return {wanted: stored and opened(stored) for wanted, stored in found.items()}
 
     def _correct_columns(self, columns: KeyColumns) -> KeyColumns:
         return columns._replace(value_bytes=list(map(self._value_bytes, columns.value_bytes)))

@@ -237,10 +237,12 @@ def _find_keys(wanted: Collection[tuple[bytes, int]], backend: Backend) -> dict[
     kept = [(key, last) for key, last in wanted if main_of(last) >= compacted]
     rows = method_of(backend, FindsRows.rows_at)(kept, _SMALL_BYTES) if overrides(backend, FindsRows.rows_at) else {}
     found: dict[tuple[bytes, int], _OldKey | None] = dict.fromkeys(kept)
-    live = {key_and_last: row for key_and_last, row in rows.items() if row is not None}
-    for (key_and_last, row), pair in zip(live.items(), encode_rows(live.values()), strict=True):
-        numbers = row.revision, row.create_revision, row.version, row.lease, len(row.value)
-        found[key_and_last] = _OldKey(array("q", numbers), pair)
+    live = {key_and_last: stored for key_and_last, stored in rows.items() if stored is not None}
+    pairs = encode_rows(stored.row for stored in live.values())
+    for (key_and_last, stored), pair in zip(live.items(), pairs, strict=True):
+        row = stored.row
+        numbers = array("q", (row.revision, row.create_revision, row.version, row.lease, stored.value_bytes))
+        found[key_and_last] = _OldKey(numbers, pair if stored.has_value else None)
     for key, last in kept:
         if (key, last) not in rows:
             found[key, last] = _read_key(key, main_of(last), backend)

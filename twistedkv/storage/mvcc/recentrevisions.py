@@ -20,6 +20,7 @@ from twistedkv.storage.backend import FROM_KEY, last_of
 from twistedkv.storage.mvcc.chunks import CREATE_REVISION, KEY_BYTES, REVISION, WIDTH, IndexChunk, length
 from twistedkv.storage.mvcc.fetching import OldRange, key_at, keys_at, rewind
 from twistedkv.storage.mvcc.index import KeyIndex, RangeSize
+from twistedkv.storage.mvcc.replaced import ReplacedPairs
 
 # Beyond this size, the oldest deletions are forgotten, and reads of their revisions use the database.
 DELETED_BYTES = 64 << 20
@@ -110,7 +111,12 @@ class RecentDeletions:
 
 
 def old_keys(
-    wanted: OldRange, index: KeyIndex, newest: int, deletions: RecentDeletions, size: SliceSize
+    wanted: OldRange,
+    index: KeyIndex,
+    newest: int,
+    deletions: RecentDeletions,
+    replaced: ReplacedPairs | None,
+    size: SliceSize,
 ) -> Steps[tuple[list[IndexChunk], int]]:
     """The first keys of a range at an old revision, and the number of keys in the range.
 
@@ -123,7 +129,7 @@ def old_keys(
     if not wanted.range_end:
         found = index.span(wanted.key, b"")
         if not found or found[0].numbers[REVISION] > last_of(wanted.revision):
-            found = yield from key_at(wanted)
+            found = (replaced and replaced.key_at(wanted.key, wanted.revision)) or (yield from key_at(wanted))
         return found, len(found)
     if wanted.range_end != FROM_KEY and wanted.range_end <= wanted.key:
         return [], 0
@@ -131,6 +137,9 @@ def old_keys(
         return (yield from keys_at(wanted, size))
     chunks, total = yield from _existing(wanted, index, newest, deletions, size)
     for chunk in chunks:
+        if replaced is not None:
+            replaced.rewind(chunk, wanted.revision)
+            yield
         yield from rewind(chunk, wanted.revision, with_values=wanted.has_values and len(chunks) == 1)
     return chunks, total
 

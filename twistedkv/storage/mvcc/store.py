@@ -28,6 +28,7 @@ from twistedkv.storage.mvcc.fetching import META_COMPACTED as META_COMPACTED
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.ranges import PageTotals, RangeSelection, keys_needed, old_range, select
 from twistedkv.storage.mvcc.recentrevisions import RecentDeletions, old_keys
+from twistedkv.storage.mvcc.replaced import ReplacedPairs
 from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 
 META_REVISION = b"revision"  # This record has the store's revision as of the last batch, in decimal.
@@ -73,6 +74,7 @@ class Store:
 
     Attributes:
         trash: chunks that nothing needs any more. The owner drops them little by little.
+        replaced: the owner sets this if reading the database is slow.
     """
 
     def __init__(self, index: KeyIndex, revision: int = 1, compacted: int = -1) -> None:
@@ -83,6 +85,7 @@ class Store:
         self.subscriber: tuple[list[ChangeSet], ...] | None = None  # See subscribe().
         self.trash: list[Any] = []
         self.deletions = RecentDeletions(revision, self.trash)
+        self.replaced: ReplacedPairs | None = None
         self._page_totals = PageTotals()
         self._sub = 0
         # The changes of the open transaction. They are collected only for a subscriber.
@@ -125,11 +128,14 @@ class Store:
         index = self.index.frozen_within((request.key, request.range_end) for request in ranges)
         frozen = Store(index, self.revision, self.compacted)
         frozen.slice, frozen.deletions, frozen._page_totals = self.slice, self.deletions, self._page_totals
+        frozen.replaced = self.replaced
         return frozen
 
     def _old_range(self, request: RangeRequest) -> Steps[RangeSelection]:
         wanted = old_range(request, self._page_totals)
-        chunks, total = yield from old_keys(wanted, self.index, self.revision, self.deletions, self.slice)
+        chunks, total = yield from old_keys(
+            wanted, self.index, self.revision, self.deletions, self.replaced, self.slice
+        )
         return (yield from self._select(request, chunks, total, request.revision))
 
     def _select(
@@ -185,6 +191,8 @@ class Store:
         else:
             _, create_revision, version, old_lease, _ = NUMBERS.unpack_from(chunk.numbers, at * NUMBERS.size)
             old = chunk.pairs[at] or chunk.entry(at)
+            if self.replaced is not None:
+                self.replaced.add(chunk, at, main)
         pair.key = key
         pair.create_revision = create_revision
         pair.mod_revision = main
@@ -236,6 +244,9 @@ class Store:
             else:
                 rows += make_rows()
                 self._changes += make_changes() if is_watched else ()
+                if self.replaced is not None:
+                    for at in range(len(chunk)):
+                        self.replaced.add(chunk, at, main)
             self._sub += len(chunk)
         weight = self._weight(count) if is_large else count
         self.batch_bytes += weight * _ROW_BYTES

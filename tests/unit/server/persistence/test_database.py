@@ -52,6 +52,15 @@ class _Closed(MemoryBackend):
         self.members = len(self.records(Bucket.MEMBERS))
 
 
+class ReplacedPairTests(SynchronousTestCase):
+    def test_only_a_member_with_a_database_server_keeps_them(self) -> None:
+        for is_remote in (False, True):
+            applier, backend = new_applier(), MemoryBackend()
+            backend.is_remote = is_remote  # type: ignore[attr-defined]
+            writer_of(applier, backend, InlineWorker(), Clock())
+            self.assertEqual(applier.store.replaced is not None, is_remote)
+
+
 class BacklogTests(SynchronousTestCase):
     def test_changes_after_a_full_batch(self) -> None:
         """A full batch is taken while it is being reported. The next changes count from zero."""

@@ -31,9 +31,10 @@ from twistedkv.scheduling.slices import SLICE, SliceSize, at_once
 from twistedkv.state.operations import Transaction
 from twistedkv.storage.backend import Batch, Bucket, RevisionRow, last_of
 from twistedkv.storage.memory import MemoryBackend
-from twistedkv.storage.mvcc import directories, fetching, recentrevisions
+from twistedkv.storage.mvcc import directories, fetching, recentrevisions, replaced
 from twistedkv.storage.mvcc.chunks import KEY_BYTES, REVISION, IndexChunk, length
 from twistedkv.storage.mvcc.fetching import RowsGoneError
+from twistedkv.storage.mvcc.replaced import ReplacedPairs
 from twistedkv.storage.mvcc.sizes import bytes_to_read
 
 KEYS = 200
@@ -107,7 +108,9 @@ class ModelTests(PastCase):
         dice = Random(seed)
         self.patch(recentrevisions, "DELETED_RUNS", dice.choice((3, 10, 1_000, 1_000)))
         self.patch(fetching, "LOOKUP_KEYS", dice.choice((0, 4, 1_000)))
+        self.patch(replaced, "REPLACED_BYTES", dice.choice((0, 3_000, 1 << 20)))
         self.start(dice.choice((TINY, SLICE)))
+        self.store.replaced = dice.choice((None, ReplacedPairs(), ReplacedPairs()))
 
         def change() -> None:
             for _ in range(dice.choice((0, 1, 6))):
@@ -216,6 +219,38 @@ class CostTests(PastCase):
                     answer = query and query.run(self.backend)
                     asked += [query.size_bytes // size_bytes] if query else []
             self.assertEqual(asked, expected)
+
+
+class ReplacedPairTests(PastCase):
+    def setUp(self) -> None:
+        self.start()
+        self.store.replaced = ReplacedPairs()
+
+    def test_recent_revisions_need_no_database(self) -> None:
+        """That holds for keys and pages, also after several changes of a key, a deletion, and its return."""
+        revisions = [self.store.revision]
+        for change in (
+            PutRequest(key=key_of(3), value=b"a"),
+            PutRequest(key=key_of(3), value=b"b"),
+            DeleteRangeRequest(key=key_of(4)),
+            PutRequest(key=key_of(4)),
+            PutRequest(key=key_of(3)),
+        ):
+            self.send(change)
+            revisions.append(self.store.revision)
+        self.patch(fetching, "StorageQuery", None)
+        for self.old in revisions:
+            self.work_of(self.whole(limit=50))
+            self.assertEqual(self.work_of(RangeRequest(key=key_of(3), revision=self.old)), 0)
+
+    def test_the_limit(self) -> None:
+        """The oldest pairs are dropped, and read from the database."""
+        self.patch(replaced, "REPLACED_BYTES", 10_000)
+        for number in range(100):
+            self.send(PutRequest(key=key_of(number), value=b"new"))
+        self.assertTrue(9_000 < self.store.replaced.size_bytes <= 10_000)
+        works = [self.work_of(RangeRequest(key=key_of(number), revision=self.old)) for number in (0, 99)]
+        self.assertEqual(list(map(bool, works)), [True, False])
 
 
 class DirectoryTests(PastCase):

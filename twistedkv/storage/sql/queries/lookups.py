@@ -4,18 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import cache
+from typing import Any
 
 from sqlalchemy import BigInteger, Connection, LargeBinary, bindparam, case, func, select, union_all
 
 from twistedkv.scheduling.slices import in_slices
-from twistedkv.storage.checksums import verified_rows
-from twistedkv.storage.lookups import FoundRows
+from twistedkv.storage.backend import RevisionRow
+from twistedkv.storage.checksums import verified_rows, verify_entries
+from twistedkv.storage.lookups import FoundRow, FoundRows
 from twistedkv.storage.sql.dialect import Dialect, Query, SeekingDialect, constant
 from twistedkv.storage.sql.schema import ByteLength, key_revisions, revisions
 
 MAX_TERMS = 64  # PostgreSQL takes about 10 ms to plan a statement with this many terms.
 
-_KEY, _VALUE = map(revisions.c.keys().index, ("key", "value"))
+_KEY = revisions.c.keys().index("key")
 
 
 class KeyLookups:
@@ -35,17 +37,16 @@ class KeyLookups:
                 key, last = some[number] if number < len(some) else (b"\0", 0)
                 parameters[f"key_{number}"], parameters[f"last_{number}"] = key, last
             found |= dict.fromkeys(some)
-            for number, *stored in self._dialect.rows(connection, self._query(terms), parameters):
+            for number, value_bytes, *stored in self._dialect.rows(connection, self._query(terms), parameters):
                 key, last = some[number]
-                if stored[_KEY] != key or stored[_VALUE] is None:
-                    found.pop((key, last), None)
+                if stored[_KEY] == key:
+                    found[key, last] = _verified(stored, value_bytes)
                 else:
-                    (row,) = verified_rows([stored])
-                    found[key, last] = None if row.tombstone else row
+                    found.pop((key, last), None)
         return found
 
     def _build(self, terms: int) -> Query:
-        """The query for the number of each term that has an entry, and its row. A large value is NULL."""
+        """For each term that has an entry: its number, the length of the value, and the row without a large value."""
         entries = union_all(*map(self._newest_entry, range(terms))).subquery()
         is_its_row = revisions.c.revision == entries.c.revision
         if isinstance(self._dialect, SeekingDialect):
@@ -55,7 +56,7 @@ class KeyLookups:
         row = joined.right.c
         small_value = case((ByteLength(row.value) <= bindparam("max_bytes", type_=BigInteger), row.value))
         columns = (small_value if column is row.value else column for column in row)
-        return select(entries.c.term, *columns).select_from(joined)
+        return select(entries.c.term, ByteLength(row.value), *columns).select_from(joined)
 
     def _newest_entry(self, number: int) -> Query:
         key, last = bindparam(f"key_{number}", type_=LargeBinary), bindparam(f"last_{number}", type_=BigInteger)
@@ -66,3 +67,12 @@ class KeyLookups:
         else:
             newest = entries.with_only_columns(func.max(revision).label("revision")).subquery()
         return select(constant(number).label("term"), newest.c.revision).where(newest.c.revision.is_not(None))
+
+
+def _verified(stored: Sequence[Any], value_bytes: int) -> FoundRow | None:
+    revision, key, created, version, lease, value, _, checksum = stored
+    if value is None:  # The checksum of a row can be verified without its value, like that of its entry.
+        verify_entries([(revision, key, created, version, lease, value_bytes, checksum)])
+        return FoundRow(RevisionRow(revision, key, created, version, lease, b"", False), value_bytes)
+    (row,) = verified_rows([stored])
+    return None if row.tombstone else FoundRow(row, len(row.value))
