@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from itertools import combinations
-from math import ceil
+from math import ceil, comb
 from typing import Final, NamedTuple
 
 from twistedkv.admin.facts import ClusterFacts, Finding, MemberFacts, Severity, names_of, only_on, with_status
@@ -14,7 +14,7 @@ from twistedkv.pb.diagnosis_pb2 import InspectResponse
 # Source: etcd's tuning guide. The heartbeat interval should be about one round trip, and the election timeout ten.
 _ROUND_TRIPS_PER_ELECTION: Final = 10
 _TOLERANCE: Final = 1.1  # A measurement includes the members' own work, so a link of 100 ms shows a little more.
-_HEARTBEAT_STEP_MS: Final = 100  # The suggested interval is a multiple of the default.
+_DEFAULT_HEARTBEAT_MS: Final = 100  # The suggested interval is a multiple of this.
 _MAX_PAIRS: Final = 10  # This many round-trip times are listed, which are all of five members.
 
 # Source: etcd's FAQ and hardware guide: 99 % of all writes should be faster.
@@ -50,22 +50,28 @@ def check_round_trips(facts: ClusterFacts) -> Iterator[Finding]:
     if not trips:
         return
     others = f", and {len(trips) - _MAX_PAIRS} shorter ones" if len(trips) > _MAX_PAIRS else ""
+    pairs = comb(len(facts.members), 2)
+    others += f"; {pairs - len(trips)} of {pairs} could not be measured" if len(trips) < pairs else ""
     yield Finding(Severity.OK, f"round-trip times: {', '.join(map(str, trips[:_MAX_PAIRS]))}{others}")
     longest = next((trip for trip in trips if not (trip.one.is_replica or trip.other.is_replica)), None)
     if longest is None:
         return
     needed_ms = min(longest.ms / _TOLERANCE * _ROUND_TRIPS_PER_ELECTION, MAX_ELECTION_TIMEOUT_MS)
     voters = [member for member in facts.members if not member.is_replica]
+    heartbeat_ms = ceil(needed_ms / _ROUND_TRIPS_PER_ELECTION / _DEFAULT_HEARTBEAT_MS) * _DEFAULT_HEARTBEAT_MS
+    options = f"`--heartbeat-interval={heartbeat_ms} --election-timeout={heartbeat_ms * _ROUND_TRIPS_PER_ELECTION}`"
     too_short = [member for member in voters if 0 < _inspection(member).election_timeout_ms < needed_ms]
     if too_short:
-        heartbeat_ms = ceil(needed_ms / _ROUND_TRIPS_PER_ELECTION / _HEARTBEAT_STEP_MS) * _HEARTBEAT_STEP_MS
         shortest_ms = min(_inspection(member).election_timeout_ms for member in too_short)
         text = (
             f"the election timeout of {names_of(too_short)} is too short for the round trip from {longest}: with "
             f"{shortest_ms} ms, elections may fail, or replace a healthy leader"
         )
-        options = f"--heartbeat-interval={heartbeat_ms} --election-timeout={heartbeat_ms * _ROUND_TRIPS_PER_ELECTION}"
-        yield Finding(Severity.WARNING, text, f"Restart all members, one at a time, with `{options}`")
+        yield Finding(Severity.WARNING, text, f"Restart all members, one at a time, with {options}")
+    unknown = [member for member in voters if member.is_up and not _inspection(member).election_timeout_ms]
+    if unknown and heartbeat_ms > _DEFAULT_HEARTBEAT_MS:
+        text = f"the election timeout of {names_of(unknown)} is unknown, and the default is too short for {longest}"
+        yield Finding(Severity.WARNING, text, f"Check that all members run with {options}, or with longer times")
 
 
 def _round_trips(facts: ClusterFacts) -> Iterator[_RoundTrip]:

@@ -42,6 +42,12 @@ class RoundTripTests(SynchronousTestCase):
             self.assertIn(f"--heartbeat-interval={heartbeat_ms} --election-timeout={10 * heartbeat_ms}`", advice)
             self.assertEqual(self.warnings(round_trip_ms, 10 * heartbeat_ms), [])
 
+    def test_members_that_do_not_report(self):
+        """etcd and 1.1 measure nothing, and may run with the default timeouts."""
+        times, unknown = found(check_round_trips, located(1, {2: 300, 3: 300}, 3000), member(2), member(3))
+        self.assertIn("1 of 3", times.text)
+        self.assertEqual((unknown.level, "m2, m3" in unknown.text), (Severity.WARNING, True))
+
     def test_a_distant_replica_needs_no_longer_timeouts(self):
         replica = replace(located(3, {1: 300}), name=f"r{REPLICA_SUFFIX}", is_learner=True)
         (finding,) = found(check_round_trips, located(1, {2: 1}), located(2, {1: 1}), replica)

@@ -50,7 +50,7 @@ async def doctor(channel: Channel, production: bool = False) -> int:
     Each member opens a new connection to each peer URL of the other members. It is a problem if a member cannot be
     reached, and a warning if only one of several URLs fails or one end is a replica. etcd members cannot run this test,
     so doctor reports whether their metrics show open connections. The members also measure their round-trip times. If
-    --election-timeout is less than ten times the longest one between voting members, doctor suggests better timeouts.
+    --election-timeout is well below ten times the longest one between voting members, doctor suggests better timeouts.
 
     Only the IDs of the encryption keys are compared. Different keys are a problem, but only a warning if one member has
     all of them, as happens during key rotation.
