@@ -42,6 +42,7 @@ from twistedkv.errors import PermissionDeniedError
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest
+from twistedkv.scheduling.deferreds import all_of
 
 AGENTS: Final = b"consul/agents/"
 MAX_SERVICES: Final = 1000
@@ -211,10 +212,12 @@ class AgentRegistry(PersistentTask):
             self._succeeded()
             await deferLater(self._channel.reactor, _UPKEEP_INTERVAL_S)
             await self._writes.flush()
-            for service_id in list(self.services):
-                if service_id in self.services and self._is_abandoned(self.services[service_id]):
-                    say(f"the service {service_id} has been critical for longer than DeregisterCriticalServiceAfter")
-                    await self.deregister(service_id)
+            abandoned = [service_id for service_id, service in self.services.items() if self._is_abandoned(service)]
+            await all_of([Deferred.fromCoroutine(self._deregister_abandoned(service_id)) for service_id in abandoned])
+
+    async def _deregister_abandoned(self, service_id: str) -> None:
+        say(f"the service {service_id} has been critical for longer than DeregisterCriticalServiceAfter")
+        await self.deregister(service_id)
 
     def _is_abandoned(self, service: LocalService) -> bool:
         """Whether a service has been critical for so long that it is to be deregistered.
