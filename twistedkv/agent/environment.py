@@ -94,7 +94,7 @@ class ProgramEnvironment:
 
     async def other_than(self, used: dict[str, str], settle_s: float) -> dict[str, str]:
         """Wait until the variables are different and valid."""
-        retries, pauses = RetryReporter(), list[Deferred[None]]()
+        retries, pauses = RetryReporter(self.channel.random), list[Deferred[None]]()
         while True:
             await first_of(Deferred.fromCoroutine(self._reads.until_changed(settle_s)), *pauses)
             try:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Final
 
 from twistedkv.agent.messages import say
 from twistedkv.errors import KVError
+from twistedkv.scheduling.backoff import jittered
 from twistedkv.scheduling.repeatederror import RepeatedError
 
 PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0)  # The pauses before successive retries. The last one is repeated.
@@ -14,7 +16,8 @@ PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0)  # The pauses before successive ret
 class RetryReporter:
     """Reports each failure of repeated work once, and says how long to pause."""
 
-    def __init__(self) -> None:
+    def __init__(self, random: Random) -> None:
+        self._random = random
         self._failures = 0
         self._error = RepeatedError()
 
@@ -24,7 +27,8 @@ class RetryReporter:
             say(f"{error}; {consequence}")
         self._failures += 1
         if isinstance(error, KVError):
-            return PAUSES_S[0]  # Such an attempt only reads keys, and runs no program, so it is repeated soon.
+            # Such an attempt only reads keys, and runs no program, so it is repeated soon.
+            return jittered(PAUSES_S[0], self._random)
         return PAUSES_S[min(self._failures, len(PAUSES_S)) - 1]
 
     def succeeded(self) -> None:

@@ -92,7 +92,7 @@ class RestartLock:
 
         Call :meth:`give_up` afterwards, also if this was cancelled.
         """
-        clock, retries = self._channel.reactor, RetryReporter()
+        clock, retries = self._channel.reactor, RetryReporter(self._channel.random)
         self._outage_began_s = None
         while True:
             try:

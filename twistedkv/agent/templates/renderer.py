@@ -61,7 +61,7 @@ async def follow(
         KVError: the first attempt was refused.
     """
     clock, catalogs = channel.reactor, _Catalogs(channel)
-    retries, has_read = RetryReporter(), False
+    retries, has_read = RetryReporter(channel.random), False
     try:
         while True:
             began_s, rendering = clock.seconds(), _Rendering(channel, catalogs)

@@ -32,6 +32,7 @@ from twistedkv.pb.rpc_pb2 import (
     TxnRequest,
     WatchCreateRequest,
 )
+from twistedkv.scheduling.backoff import jittered
 
 # These transactions check the key's create revision, so it is harmless to carry them out twice.
 _SAFE_TXN: Final = replace(TXN, repeatable=True)
@@ -166,7 +167,7 @@ async def until_deleted(channel: Channel, key: bytes, revision: int) -> None:
         except KVError as error:
             if error.code in LASTING:
                 raise
-            await deferLater(channel.reactor, _RETRY_S)
+            await deferLater(channel.reactor, jittered(_RETRY_S, channel.random))
             continue
         # If the cluster was restored from a backup, a key of this name may be an earlier one.
         is_restored = found.header.revision < revision

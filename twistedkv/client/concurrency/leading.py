@@ -19,6 +19,7 @@ from twistedkv.client.transport.retry import LASTING, is_outage
 from twistedkv.errors import KVError, QuotaExceededError
 from twistedkv.pb.keys import as_bytes, created_at
 from twistedkv.pb.rpc_pb2 import Compare
+from twistedkv.scheduling.backoff import jittered
 from twistedkv.scheduling.deferreds import first_of
 
 T = TypeVar("T")
@@ -102,7 +103,7 @@ class Leading(LeasedTask):
                 if not is_outage(error):
                     raise
                 log_restart(error)
-                await deferLater(self._channel.reactor, RESTART_S)
+                await deferLater(self._channel.reactor, jittered(RESTART_S, self._channel.random))
             finally:
                 if not lost.called:  # A second cancellation would interrupt the work while it cleans up.
                     lost.addErrback(lambda _: None).cancel()
