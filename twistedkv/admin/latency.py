@@ -76,7 +76,7 @@ def check_round_trips(facts: ClusterFacts) -> Iterator[Finding]:
 
 def _round_trips(facts: ClusterFacts) -> Iterator[_RoundTrip]:
     """One time for each pair of members that has measured it. Of both directions, the less delayed one counts."""
-    for one, other in combinations(facts.members, 2):
+    for one, other in combinations(sorted(facts.members, key=lambda member: member.name), 2):
         measured_s = [
             link.round_trip_seconds
             for source, target in ((one, other), (other, one))
