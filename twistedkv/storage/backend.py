@@ -105,7 +105,8 @@ class Size(NamedTuple):
 
     total: int
     in_use: int
-    held: int = 0  # The part of the total that cannot be released now because another program is reading.
+    # The part of the total that does not count against the quota, because it grows while another program is reading.
+    held: int = 0
 
 
 class Backend(Protocol):

@@ -6,7 +6,7 @@
 :class:`SizedBackend`     pages that are limited by bytes; any of its methods
 :class:`FindsPrevious`    the previous pairs of many events in one query
 :class:`FindsRows`        the rows of many keys at old revisions in one query; any of its methods
-:class:`Capabilities`     for a database on a server, and for finding corruption; any of its attributes
+:class:`Capabilities`     for a database on a server, compactions, and corruption; any of its attributes
 ========================  ==========================================================================================
 
 With ``TimedBackend``, ``tkv history`` shows times, and ``tkv get --at "1 hour ago"`` works. ``PagedBackend`` speeds up
@@ -29,6 +29,8 @@ from twistedkv.storage.optional import Exposes
 from twistedkv.storage.paging import SizedBackend
 from twistedkv.storage.previous import FindsPrevious
 from twistedkv.storage.wal.base import WALStorage
+
+CompactStep = Callable[[int, int, int], tuple[int, int]]  # The signature of Backend.compact.
 
 
 class Capabilities(NamedTuple):
@@ -62,6 +64,14 @@ class Capabilities(NamedTuple):
 
     # Deletes the times of a TimedBackend from a main revision on, and stores the given times, in one transaction.
     replace_times: Annotated[Callable[[int, list[RevisionTime]], None] | None, Exposes.NOTHING] = None
+
+    # Follows ``compact(revision - 1, …)``, with the same kind of arguments and result. It examines the rows of this
+    # main revision, and deletes the rows that their keys had before it. The examined rows stay, even tombstones.
+    # Without this, the values that the compact revision has deleted or replaced stay until the next compaction.
+    compact_replaced: Annotated[CompactStep, Exposes.NOTHING] = lambda revision, after, limit: (0, 0)
+
+    # Describes the oldest transaction of another program, which may keep deleted rows; empty if there is none.
+    oldest_transaction: Annotated[Callable[[], str], Exposes.NOTHING] = lambda: ""
 
     # Lets a repair keep a corrupt database under another name.
     files: Annotated[DatabaseFiles | None, Exposes.NOTHING] = None

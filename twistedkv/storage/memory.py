@@ -109,20 +109,26 @@ class MemoryBackend:
         examined = list(islice(self._between(after + 1, bound), limit))
         kept = []
         for row in examined:
-            if not self._dropped(row, bound):
+            if self._dropped(row, bound):
+                self._delete(row)
+            else:
                 kept.append(row.revision)
-                continue
-            del self._rows[row.revision]
-            revisions = self._by_key[row.key]
-            revisions.remove(row.revision)
-            if not revisions:
-                del self._by_key[row.key]
-            self._data_bytes -= _bytes_of(row)
         start = bisect_right(self._revisions, after)
         self._revisions[start : start + len(examined)] = kept
         if examined:
             self._drop_times(main_of(after), main_of(examined[-1].revision))
         return len(examined) - len(kept), examined[-1].revision if examined else 0
+
+    def compact_replaced(self, revision: int, after: int, limit: int) -> tuple[int, int]:
+        examined = list(islice(self._between(max(after + 1, pack(revision)), last_of(revision)), limit))
+        deleted = 0
+        for row in examined:
+            if replaced := self._newest(row.key, last_of(revision - 1)):
+                self._delete(replaced)
+                del self._revisions[bisect_left(self._revisions, replaced.revision)]
+                self._drop_times(main_of(replaced.revision), main_of(replaced.revision))
+                deleted += 1
+        return deleted, examined[-1].revision if examined else 0
 
     def last_time(self) -> RevisionTime | None:
         return RevisionTime(*self._times.peekitem()) if self._times else None
@@ -151,6 +157,15 @@ class MemoryBackend:
         """Reset the maximum size."""
         self._held_bytes = self._data_bytes
         return True
+
+    def _delete(self, row: RevisionRow) -> None:
+        """Delete a row. The caller removes it from ``_revisions``."""
+        del self._rows[row.revision]
+        revisions = self._by_key[row.key]
+        revisions.remove(row.revision)
+        if not revisions:
+            del self._by_key[row.key]
+        self._data_bytes -= _bytes_of(row)
 
     def _between(self, first: int, last: int) -> Iterator[RevisionRow]:
         start, stop = bisect_left(self._revisions, first), bisect_right(self._revisions, last)

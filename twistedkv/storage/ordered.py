@@ -136,14 +136,22 @@ class OrderedBackend(ABC):
                     old[earlier] = row.key
                 if _is_old(txn, row, last_of(compacted)):
                     old[row.revision] = row.key
-            for revision, key in old.items():
-                txn.delete(_name_of_row(revision))
-                txn.delete(_name_in_index(key, revision))
-            for main in {main_of(revision) for revision in old if revision <= position}:
-                _drop_times(txn, main, main)
+            _delete(txn, old, position)
             if examined:
                 _drop_times(txn, main_of(position), main_of(examined))
                 txn.put(_POSITION, _NUMBER.pack(examined))
+        return len(old), examined
+
+    def compact_replaced(self, revision: int, after: int, limit: int) -> tuple[int, int]:
+        """See :class:`~twistedkv.storage.capabilities.Capabilities`."""
+        examined, before = 0, last_of(revision - 1)
+        old: dict[int, bytes] = {}
+        with self.transaction(writes=True) as txn:
+            for row in islice(_between(txn, max(after, before) + 1, last_of(revision)), limit):
+                examined = row.revision
+                if earlier := _newest(txn, _name_of_key(row.key), before):
+                    old[earlier] = row.key
+            _delete(txn, old, before)
         return len(old), examined
 
     def last_time(self) -> RevisionTime | None:
@@ -181,6 +189,15 @@ def _put(txn: OrderedTransaction, batch: Batch) -> None:
     for time in batch.times:
         txn.put(_name_of_time(time.revision), _NUMBER.pack(time.second))
         txn.put(_name_of_second(time.second), _NUMBER.pack(time.revision))
+
+
+def _delete(txn: OrderedTransaction, keys: dict[int, bytes], last: int) -> None:
+    """Delete the rows with these revisions and keys. For those up to ``last``, also delete the times without rows."""
+    for revision, key in keys.items():
+        txn.delete(_name_of_row(revision))
+        txn.delete(_name_in_index(key, revision))
+    for main in {main_of(revision) for revision in keys if revision <= last}:
+        _drop_times(txn, main, main)
 
 
 def _between(txn: OrderedTransaction, first: int, last: int) -> Iterator[RevisionRow]:

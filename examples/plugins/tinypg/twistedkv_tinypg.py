@@ -16,6 +16,7 @@ from twistedkv.storage.sql.dialect import Dialect
 
 
 class TinyPG(Dialect):
+    keeps_dead_rows = True
     is_remote = True
     views = None
     max_key_bytes = 2000  # an entry of an index can have 2,704

@@ -315,7 +315,7 @@ class MemberTests(MemberCase):
         self.assertFalse(answer.done)
         self.clock.pump([0.01] * 12)
         self.assertIsNotNone(answer.message)
-        self.assertEqual(len(self.station.backend.scan(0, 1 << 62, 100_000)), 103)
+        self.assertEqual(len(self.station.backend.scan(0, 1 << 62, 100_000)), 102)
 
     def test_errors_of_the_state_reach_the_client(self) -> None:
         """A request that fails when it is applied returns the error, and does not change the revision."""

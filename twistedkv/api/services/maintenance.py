@@ -92,6 +92,7 @@ class MaintenanceService:
 
     def __post_init__(self) -> None:
         self._jobs = 0
+        self._pass_began_at: int | None = None  # The compact revision when an unfinished defragmentation began.
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -215,10 +216,8 @@ class MaintenanceService:
         metrics = self.metrics
         began_s = self.clock.seconds()
         metrics.defragmenting += 1
-        step = partial(self.database.run_after_flush, lambda backend: backend.defragment())
         try:
-            while not (call.done or await self._run_job(step)):
-                pass
+            await self._defragment_in_steps(call)
             # Otherwise the old size could raise the alarm NOSPACE again, right after the client has disarmed it.
             await self.quota.refresh()
         except DatabaseUnavailableError:
@@ -229,6 +228,22 @@ class MaintenanceService:
             metrics.defragmenting -= 1
         metrics.backend_defrag.observe(self.clock.seconds() - began_s)
         return b""
+
+    async def _defragment_in_steps(self, call: Call) -> None:
+        """Free the space of all compactions so far. Ends early if the client goes away.
+
+        The backend continues the pass of a client that has gone away. If that began before the last compaction, it may
+        have missed some space, so another pass follows.
+        """
+        compacted = self.applier.store.compacted
+        await self._run_job(partial(self.sweeper.swept, compacted))  # Only a physical compaction has waited for this.
+        step = partial(self.database.run_after_flush, lambda backend: backend.defragment())
+        while not call.done:
+            began_at = self._pass_began_at = compacted if self._pass_began_at is None else self._pass_began_at
+            if await self._run_job(step):
+                self._pass_began_at = None
+                if began_at >= compacted:
+                    return
 
     def _snapshot(self, call: Call) -> None:
         """Send a copy of the state as an etcd database file."""

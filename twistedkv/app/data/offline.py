@@ -32,6 +32,7 @@ from twistedkv.server.etcdfiles.database import ClusterPart, SnapshotDamagedErro
 from twistedkv.server.etcdfiles.datadir import read_member
 from twistedkv.server.etcdfiles.saved import OnProgress
 from twistedkv.server.ids import META_MEMBER
+from twistedkv.server.persistence.sweeper import finish_compaction
 from twistedkv.server.snapshot.load import open_etcd_file
 from twistedkv.server.snapshot.memberdata import META_ORIGIN, MemberDataSource, begin_anew, write_member
 from twistedkv.state.apply import META_APPLIED_INDEX
@@ -119,6 +120,7 @@ def defragment(config: Config) -> None:
         elsewhere = former_storage(config.data_dir, config.storage)
         if elsewhere and META_APPLIED_INDEX not in backend.records(Bucket.META):
             raise BackendError(f"{without_password(config.storage)} is empty: this member's data is in {elsewhere}")
+        finish_compaction(backend)
         while not backend.defragment():
             pass
         backend.sync()

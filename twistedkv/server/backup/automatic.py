@@ -309,7 +309,7 @@ class AutoBackup(PeriodicTask, Collector):
             # for another backup.
             with suppress(BackupError):  # A lasting error is reported after the backup.
                 await self.worker.run(self.archive.prune, self._newest.backup, self.policy)
-        await self.worker.run(self._check_space, self.quota.size.total)
+        await self.worker.run(self._check_space, self.quota.size.in_use)
 
     async def _copy_to_store(self) -> _Stored | None:
         """Copy the state to a temporary file, and upload that. Returns None if the task was stopped."""

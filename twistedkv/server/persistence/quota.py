@@ -60,8 +60,7 @@ class DatabaseQuota:
     def estimated_bytes(self) -> int:
         """The size of the database including changes that are not written yet.
 
-        Excludes space that cannot be released only because another program is reading. That is temporary, but an alarm
-        would remain.
+        Excludes the space that grows while another program is reading, so that no such program can stop the cluster.
         """
         used_bytes = self.size.total - self.size.held + self.backlog_bytes()
         return max(used_bytes - self.exempt_bytes(), 0)  # A database may compress what is exempt.

@@ -22,18 +22,23 @@ from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.waiters import Waiter
 from twistedkv.state.apply import META_INSTALLED
 from twistedkv.storage.backend import Backend, Bucket, DatabaseUnavailableError
+from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.mvcc.hashkv import KVHash
-from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
+from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, Store
 from twistedkv.storage.paging import compact_step
 
 # The most rows in a batch (etcd: 1,000). Here a batch writes a page for each key, and takes about 0.1 s.
 BATCH_ROWS = 25_000
+REPLACED_ROWS = 5_000  # The most rows in a batch of the second pass, in which each row usually has another key.
 HASHED_ROWS = 2_000  # One step hashes this many rows, which takes about 10 ms.
 MAX_HASHES = 10  # etcd server/mvcc/hash.go, hashStorageMaxSize
 MAX_WAITING = 1024  # At most this many callers wait in swept(), and as many in hold_in_turn().
 MAX_HELD_S = 60.0  # After the sweeper has waited for this long, new holders wait for the sweeper.
 PAUSE_S = 0.01  # etcd --compaction-sleep-interval
 RETRY_S = 1.0  # The delay before a retry after an error of the database.
+
+# Takes the last revision examined so far, and returns the same as Backend.compact.
+PassStep = Callable[[Backend, int], tuple[int, int]]
 
 _log = Logger()
 
@@ -80,6 +85,7 @@ class CompactionSweeper:
         self.rows_deleted = 0
         self.ended_s = 0.0  # When the last compaction ended.
         self._compacted = self.store.compacted  # The store's compact revision at the last sweep().
+        self._swept = -1  # Like ``done``, but only after this sweeper has run deletion_passes() on the database.
         self._hashings: deque[KVHash] = deque()  # The hashes that must be completed before rows are deleted.
         self._waiting: deque[tuple[int, Deferred[None]]] = deque()
         self._running = False
@@ -113,7 +119,7 @@ class CompactionSweeper:
 
         Fails with RequestTimeoutError if :data:`MAX_WAITING` later callers are waiting.
         """
-        if self.done >= revision:
+        if self._swept >= revision:
             return succeed(None)
         if len(self._waiting) >= MAX_WAITING:
             _, oldest = self._waiting.popleft()  # The oldest client is the most likely to have given up.
@@ -171,12 +177,11 @@ class CompactionSweeper:
         This also undoes one :meth:`hold`, so the caller that replaced the database must not call :meth:`release`.
         """
         self._sweeping.cancel()
-        self.done = done
+        self.done, self._swept = done, -1
         self._compacted = self.store.compacted
         self._hashings.clear()
         self.hashes.clear()  # The hashes are of data that this member no longer has.
         self._holders -= 1
-        self._answer_swept()
         self.sweep()
 
     def stop(self) -> None:
@@ -187,7 +192,7 @@ class CompactionSweeper:
     async def _sweep(self) -> None:
         """Delete all rows that compactions have dropped. Cancelled by :meth:`stop` and :meth:`restored`."""
         last_error = RepeatedError()
-        while self.done < self.store.compacted:
+        while self._swept < self.store.compacted:
             try:
                 await self._take_turn()
             except CancelledError:
@@ -221,29 +226,30 @@ class CompactionSweeper:
             if len(self.hashes) > MAX_HASHES:
                 del self.hashes[min(self.hashes)]
 
-        def compact(backend: Backend, after: int) -> tuple[int, int]:
-            # A watch may start at the compact revision and needs all of its changes, including deletions, which etcd
-            # loses (issue 18089). So rows that only this revision makes obsolete are kept until the next compaction.
-            return compact_step(backend, revision - 1, after, BATCH_ROWS)
-
         while any(pin < revision for pin in self._pins):
             await self._unpinned.add()
+        for step in deletion_passes(revision, self.done):
+            await self._run_pass(step)
+        if self.done < revision:
+            self.done = revision
+            self.ended_s = self.clock.seconds()
+            self.metrics.compaction_ms.observe((self.ended_s - began_s) * 1000)
+            self.store.record(Bucket.META, META_COMPACTION_DONE, b"%d" % revision)
+            _log.info("compacted up to revision {revision}", revision=revision)
+        self._swept = revision
+        self._answer_swept()
+
+    async def _run_pass(self, step: PassStep) -> None:
         last = 0
         while True:
             await self._no_holder()
-            batch_began_s = self.clock.seconds()
-            deleted, last = await self.run_after_flush(compact, last)
+            began_s = self.clock.seconds()
+            deleted, last = await self.run_after_flush(step, last)
             self.rows_deleted += deleted
-            self.metrics.compaction_pause_ms.observe((self.clock.seconds() - batch_began_s) * 1000)
+            self.metrics.compaction_pause_ms.observe((self.clock.seconds() - began_s) * 1000)
             if not last:
-                break
+                return
             await deferLater(self.clock, PAUSE_S)
-        self.done = revision
-        self.ended_s = self.clock.seconds()
-        self.metrics.compaction_ms.observe((self.ended_s - began_s) * 1000)
-        self.store.record(Bucket.META, META_COMPACTION_DONE, b"%d" % revision)
-        _log.info("compacted up to revision {revision}", revision=revision)
-        self._answer_swept()
 
     async def _no_holder(self) -> None:
         """Wait for the last :meth:`release`."""
@@ -257,10 +263,38 @@ class CompactionSweeper:
     def _answer_swept(self) -> None:
         waiting, self._waiting = self._waiting, deque()
         for revision, waiter in waiting:
-            if revision <= self.done:
+            if revision <= self._swept:
                 waiter.callback(None)
             else:
                 self._waiting.append((revision, waiter))
+
+
+def deletion_passes(revision: int, done: int) -> list[PassStep]:
+    """The passes that delete the rows of a compaction at ``revision``, if the one at ``done`` has ended before.
+
+    A watch may start at the compact revision, and needs all of its rows, including tombstones (etcd issue 18089). For
+    example, a key is put at revisions 2 and 3, and deleted at 4. Of a compaction at 4, the first pass deletes row 2,
+    and the second pass row 3. The tombstone stays until the next compaction.
+
+    Releases before 1.2 had only the first pass, so the second one also runs for a compaction that has ended.
+    """
+
+    def history(backend: Backend, after: int) -> tuple[int, int]:
+        return compact_step(backend, revision - 1, after, BATCH_ROWS)
+
+    def replaced(backend: Backend, after: int) -> tuple[int, int]:
+        return Capabilities.of(backend).compact_replaced(revision, after, REPLACED_ROWS)
+
+    return [history, replaced] if done < revision else [replaced]
+
+
+def finish_compaction(backend: Backend) -> None:
+    """Delete the rows that the last compaction of a stopped member has left. Blocks."""
+    meta = backend.records(Bucket.META)
+    for step in deletion_passes(int(meta.get(META_COMPACTED, b"0")), int(meta.get(META_COMPACTION_DONE, b"0"))):
+        _, last = step(backend, 0)
+        while last:
+            _, last = step(backend, last)
 
 
 def installed_in(backend: Backend) -> int:

@@ -17,6 +17,7 @@ from twistedkv.storage.backend import (
     main_of,
     pack,
 )
+from twistedkv.storage.capabilities import attribute_of
 from twistedkv.storage.contract.case import EVERYTHING, BackendCase, put, survivors, tombstone
 
 _SURVIVING = (
@@ -28,6 +29,7 @@ _COMPACTED = (
     "compact() has to delete, among the rows up to the main revision compacted, the tombstones and the rows with "
     "a newer row of their key, and no others"
 )
+_REPLACED = "compact_replaced() has to delete the rows that the keys of a revision had before it, and no others"
 _IN_USE = "size().in_use has to be the part of size().total that has data"
 _COUNT = "compact() has to return how many rows it has deleted"
 
@@ -148,11 +150,35 @@ class CompactionContract(BackendCase):
                 self.compact_all(compacted, dice.choice([2, 7, 1_000]) + (10 if event == "restore" else 0))
                 self._assert_compacted(history, compacted)
 
+    def test_replaced_rows_are_deleted(self) -> None:
+        """``compact_replaced`` deletes what a revision has replaced, keeps that revision, and may be repeated."""
+        compact_replaced = attribute_of(self.backend, "compact_replaced")
+        if compact_replaced is None:
+            raise SkipTest("this backend has no compact_replaced()")
+        dice = Random(2)
+        history = _random_changes(dice, [b"a", bytes(1_500) + b"1", bytes(1_500) + b"2", b"b", b"c"], range(1, 61))
+        self.backend.write(history)
+        for revision in sorted([0, 60, 60, *dice.sample(range(60), 25)]):
+            self.compact_all(revision - 1)
+            before = self.backend.scan(0, EVERYTHING, 1_000)
+            deleted, after = compact_replaced(revision, 0, 1)
+            while after:
+                more, after = compact_replaced(revision, after, 2)
+                deleted += more
+            left = {*survivors(history.rows, revision)}
+            rows = [row for row in history.rows if row in left or main_of(row.revision) == revision]
+            self.assert_result(self.backend.scan(0, EVERYTHING, 1_000), rows, _REPLACED, f"revision={revision}")
+            self.assert_result(deleted, len(before) - len(rows), _COUNT, f"revision={revision}")
+            self._assert_times(history, rows, f"revision={revision}")
+
     def _assert_compacted(self, history: Batch, compacted: int) -> None:
         rows, arguments = survivors(history.rows, compacted), f"compacted={compacted}"
         self.assert_result(self.backend.scan(0, EVERYTHING, 10_000), rows, _COMPACTED, arguments)
         live = sorted((row for row in rows if main_of(row.revision) <= compacted), key=lambda row: row.key)
         self.assert_result(self.backend.range_at(b"", FROM_KEY, last_of(compacted)), live, _COMPACTED, arguments)
+        self._assert_times(history, rows, arguments)
+
+    def _assert_times(self, history: Batch, rows: list[RevisionRow], arguments: str) -> None:
         if isinstance(self.backend, TimedBackend):
             used = {max(time for time in history.times if time.revision <= main_of(row.revision)) for row in rows}
             promise = "compact() has to delete exactly the times whose revisions have no rows left"

@@ -23,7 +23,7 @@ from twisted.logger import Logger
 
 from twistedkv.errors import MustStopError
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, RevisionRow, Size
-from twistedkv.storage.mysql import advice
+from twistedkv.storage.mysql import advice, bloat
 from twistedkv.storage.mysql.inserts import insert_revisions
 from twistedkv.storage.mysql.joined import joined_rows
 from twistedkv.storage.mysql.limits import FIT_FRAGMENTS, ServerLimits, query_of_limits
@@ -115,6 +115,7 @@ class MySQL(DirectDialect):
     extra = "mysql"
     driver = "pymysql"
     is_remote = True
+    keeps_dead_rows = True
     has_transactional_ddl = False
     max_key_bytes = 2000
     head_bytes = HEAD_BYTES
@@ -443,6 +444,12 @@ class MySQL(DirectDialect):
             self._size_bytes = self.stored_bytes(connection)
             self._measure_at = session.sent_bytes + max(MEASURE_BYTES, self._size_bytes // 50)
         return Size(self._size_bytes, self._size_bytes)
+
+    def row_bytes(self, *columns: ColumnElement[bytes]) -> ColumnElement[int]:
+        return bloat.row_bytes(*columns)
+
+    def oldest_transaction(self, connection: Connection) -> str:
+        return bloat.oldest_transaction(connection)
 
     def erase(self, connection: Connection, log_tables: Sequence[str]) -> bool:
         if not self._to_defragment:

@@ -51,6 +51,7 @@ from twistedkv.storage.backend import (
     RevisionRow,
     Size,
 )
+from twistedkv.storage.postgresql import bloat
 from twistedkv.storage.postgresql.advice import with_advice
 from twistedkv.storage.postgresql.binarycopy import copied
 from twistedkv.storage.postgresql.copies import allow_copies
@@ -163,6 +164,7 @@ class PostgreSQL(SeekingDialect):
     extra = "postgres"
     driver = "psycopg"
     is_remote = True
+    keeps_dead_rows = True
     max_key_bytes = 2000  # An index entry can have at most 2,704 bytes.
     head_bytes = HEAD_BYTES
 
@@ -449,9 +451,16 @@ class PostgreSQL(SeekingDialect):
             connection.exec_driver_sql(_END_IF_SILENT, (f"{STATE_SILENCE_S}s",))
             self._ends_if_silent = True
         self.check_role(connection)
-        # PostgreSQL reuses the space of deleted rows, but counting it would require reading every page.
-        total = self.stored_bytes(connection)
-        return Size(total, total)
+        return super().size(connection)
+
+    def row_bytes(self, *columns: ColumnElement[bytes]) -> ColumnElement[int]:
+        return bloat.row_bytes(*columns)
+
+    def oldest_transaction(self, connection: Connection) -> str:
+        return bloat.oldest_transaction(connection)
+
+    def check_defragmented(self, connection: Connection, size: Size) -> None:
+        bloat.check_defragmented(connection, size)
 
     def erase(self, connection: Connection, log_tables: Sequence[str]) -> bool:
         if not self._to_defragment:

@@ -78,6 +78,7 @@ from twistedkv.storage.sql.schema import (
     raft_log,
     revisions,
 )
+from twistedkv.storage.sql.usage import SpaceUsage
 from twistedkv.storage.sql.views.queries import update_views
 from twistedkv.storage.sql.writer import BatchWriter
 from twistedkv.storage.wal.base import WALStorage
@@ -111,6 +112,7 @@ class SQLBackend:
         self._queries = queries_of(dialect)
         self._lookups = KeyLookups(dialect)
         self._writer = BatchWriter(dialect)
+        self._usage = SpaceUsage(dialect)
         self._index_rows = index_rows(dialect)
         self._engine: Engine | None = None
         self._connection: Connection | None = None
@@ -184,6 +186,7 @@ class SQLBackend:
                     connection.execute(self._index_rows, {"after": self._indexed, "last": _LAST})
         self._newest = rows[-1].revision if rows else self._newest
         self._unindexed_rows += len(rows)
+        self._usage.written(batch)
         if due:
             self._mark_indexed()
 
@@ -193,6 +196,7 @@ class SQLBackend:
         ``key_revisions`` is filled last and sorted, so that its pages are written in order.
         """
         newest, self._compacted = 0, None
+        self._usage.reset()
         with self._connected() as connection:
             with self._dialect.replacing(connection), self._transaction(connection):
                 self._dialect.empty(connection, STATE)
@@ -300,12 +304,25 @@ class SQLBackend:
                 # The argument ``after`` is not used. The position is stored with the deletions, so it is lost if they
                 # are.
                 position = read_position(self._dialect, connection)
-                deleted, stop, earlier = self._queries.compaction.step(connection, bound, position, limit)
+                deleted, stop, earlier = self._queries.compaction.step(
+                    connection, bound, position, limit, usage=self._usage
+                )
                 if stop:
                     self._queries.times.drop_unused(connection, main_of(position), main_of(stop))
                     self._queries.times.drop_unused_at(connection, sorted(set(map(main_of, earlier))))
                     self._writer.write(connection, Batch(records={(Bucket.META, POSITION): b"%d" % stop}))
                 return deleted, stop
+
+    def compact_replaced(self, revision: int, after: int, limit: int) -> tuple[int, int]:
+        before, bound = last_of(revision - 1), last_of(revision)
+        with self._connected() as connection:
+            self._catch_up(connection, bound)
+            with self._transaction(connection):
+                step = self._queries.compaction.step(
+                    connection, bound, max(after, before), limit, usage=self._usage, keeps_after=before
+                )
+                self._queries.times.drop_unused_at(connection, sorted(set(map(main_of, step.earlier))))
+                return step.deleted, step.stop
 
     def previous_rows(self, revisions: Sequence[int]) -> dict[int, PreviousRow]:
         with self._connected() as connection:
@@ -337,7 +354,7 @@ class SQLBackend:
 
     def size(self) -> Size:
         with self._connected() as connection:
-            size = self._dialect.size(connection)
+            size = self._usage.measure(connection, self._newest)
             if self._commits is not None:  # An idle member has no other occasion to notice a restore.
                 self._commits.verify(connection)
                 check_entries(self._dialect, connection, self._indexed, self._indexed)
@@ -345,7 +362,14 @@ class SQLBackend:
 
     def defragment(self) -> bool:
         with self._connected() as connection, self._dialect.maintenance(connection):
-            return self._dialect.defragment(connection)
+            is_done = self._usage.count_rows(connection, self._newest) and self._dialect.defragment(connection)
+            if is_done and self._dialect.keeps_dead_rows:
+                self._dialect.check_defragmented(connection, self._usage.measure(connection, self._newest))
+            return is_done
+
+    def oldest_transaction(self) -> str:
+        with self._connected() as connection:
+            return self._dialect.oldest_transaction(connection)
 
     @property
     def newest(self) -> int:
@@ -356,8 +380,11 @@ class SQLBackend:
         entry, dialect = key_revisions.c, self._dialect
         is_chosen = revisions.c.revision.in_([row.revision for row in batch.rows])
         with self._connected() as connection, self._transaction(connection):
+            self._usage.subtract(connection, is_chosen, {})
             connection.execute(delete(revisions).where(is_chosen))
             self._writer.write(connection, batch)
+            self._usage.add(connection, is_chosen)
+            self._usage.written(batch)
             indexed = [{"name": row.key, "at": row.revision} for row in batch.rows if row.revision <= self._indexed]
             if indexed:
                 same = dialect.equal(entry.key, bindparam("name", type_=LargeBinary))
@@ -460,7 +487,7 @@ class SQLBackend:
     @contextmanager
     def _transaction(self, connection: Connection, batch: Batch | None = None) -> Iterator[None]:
         """Run the block, which writes ``batch`` or only makes changes that may get lost, in one transaction."""
-        with self._dialect.transaction(connection):
+        with self._usage.transaction(), self._dialect.transaction(connection):
             if self._commits is not None:
                 self._commits.begin(connection, batch)
             yield
@@ -472,6 +499,7 @@ class SQLBackend:
     def _connect(self, engine: Engine, is_first: bool = False) -> Connection:
         """Open a connection, write again what the server has lost since, and find the ends of the tables."""
         connection, self._compacted = engine.connect(), None
+        self._usage.reset()
         try:
             with self._dialect.transaction(connection):
                 bring_up_to_date(connection)

@@ -20,6 +20,7 @@ does not make each commit durable               ``sync``
 needs more than SQLAlchemy's transactions       ``transaction``, ``begin_reading``, ``engine_options``
 has a faster way to write                       ``or_replace``, ``bulk_insert``, ``empty``
 can give free space back                        ``defragment``; also ``erase``, if that leaves deleted data in files
+keeps deleted rows for other transactions       ``keeps_dead_rows``, ``row_bytes``, ``oldest_transaction``
 lacks the function ``octet_length``             nothing, but compile ``schema.ByteLength`` with ``@compiles``
 ==============================================  ======================================================================
 
@@ -56,6 +57,7 @@ from sqlalchemy import (
     delete,
     event,
     false,
+    func,
     inspect,
     literal_column,
     select,
@@ -83,6 +85,7 @@ from twistedkv.storage.wal.format import RecoveredLog
 Query: TypeAlias = "Select[*tuple[Any, ...]]"
 
 NO_LIMIT = 1 << 62  # No database reaches this number of rows or bytes.
+ROW_BYTES = 110  # The space of a row's header, numbers and index entry, as measured in PostgreSQL.
 IN_USE = "another member uses this database; each member needs its own"
 ATTEMPT_INTERVAL_S = 0.1  # The pause between the attempts of wait_for_lock().
 # The isolation levels for a consistent read, best first. SERIALIZABLE is last because some databases implement it by
@@ -194,6 +197,8 @@ class Dialect(ABC):
     extra = ""  # The extra of twistedkv that installs the driver. It is empty if the standard library has the driver.
     driver = ""  # The module that this extra installs.
     has_transactional_ddl = True  # If this is false, a start completes the tables that an interrupted start has left.
+    # Whether stored_bytes() includes deleted rows. The quota then counts an estimate; see twistedkv.storage.sql.usage.
+    keeps_dead_rows = False
     is_remote = False  # Whether the database is on a server, which may lose written data while the member runs.
     lock_wait_s = 5.0  # See wait_for_lock().
     max_key_bytes = 1 << 30  # The maximum length of a record's key. Longer keys cannot be in an index.
@@ -407,6 +412,17 @@ class Dialect(ABC):
     def defragment(self, connection: Connection) -> bool:
         """See :meth:`~twistedkv.storage.backend.Backend.defragment`."""
         return True
+
+    def check_defragmented(self, connection: Connection, size: Size) -> None:  # noqa: B027 - it is optional
+        """With :attr:`keeps_dead_rows`, raise BackendError if :meth:`defragment` has had to keep many of them."""
+
+    def row_bytes(self, *columns: ColumnElement[bytes]) -> ColumnElement[int]:
+        """With :attr:`keeps_dead_rows`, the approximate space of a row with these binary columns."""
+        return sum(map(func.octet_length, columns), constant(ROW_BYTES))
+
+    def oldest_transaction(self, connection: Connection) -> str:
+        """See :class:`~twistedkv.storage.capabilities.Capabilities`."""
+        return ""
 
     def erase(self, connection: Connection, log_tables: Sequence[str]) -> bool:
         """Like :meth:`defragment`, but leave nothing in the files that was deleted, also from ``log_tables``."""

@@ -49,6 +49,8 @@ from twistedkv.storage.backend import (
 )
 from twistedkv.storage.sql.checks.files import SQLiteFiles
 from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
+from twistedkv.storage.sql.remote.lockretry import LockRetry
+from twistedkv.storage.sql.repacking import repack_rows
 from twistedkv.storage.sql.schema import DELETED, key_revisions, metadata, revisions
 from twistedkv.storage.sql.views.sqlite import SQLiteExpressions
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
@@ -128,6 +130,8 @@ class SQLite(SeekingDialect):
         self._warned_bytes = 0  # The size of the -wal file in the last warning.
         self._sync_failed = False
         self._is_vacuumed = False  # Whether erase() has run VACUUM, and now only waits for readers.
+        self._repacked = 0  # The last revision that the current defragmentation has repacked.
+        self._lock_retry = LockRetry()
 
     def engine(self) -> Engine:
         """Like :meth:`Dialect.engine`. The lock is held until the engine is disposed.
@@ -322,12 +326,38 @@ class SQLite(SeekingDialect):
             connection.exec_driver_sql(f"PRAGMA {name}").scalar_one()
             for name in ("page_size", "page_count", "freelist_count")
         )
-        held = max(0, wal_bytes - WAL_LIMIT_BYTES)
-        return Size(pages * page_bytes + wal_bytes, (pages - free) * page_bytes, held)
+        # The pages include those that are only in the -wal file, which grows for as long as a reader needs it.
+        return Size(pages * page_bytes + wal_bytes, (pages - free) * page_bytes, held=wal_bytes)
+
+    def oldest_transaction(self, connection: Connection) -> str:
+        return self._readers()
 
     def defragment(self, connection: Connection) -> bool:
-        # Each call moves some pages from the end of the file to free ones. VACUUM, which rewrites the whole file and
-        # blocks all other calls, is only needed for files that were created without auto_vacuum.
+        # Free pages are released first, because the disk may be full.
+        if self._lock_retry.is_pausing() or not self._release_pages(connection):
+            return False
+        with self.transaction(connection):
+            repacked = repack_rows(connection, self._repacked)
+        if repacked:
+            self._repacked = repacked
+            return False
+        # The file only gets shorter when the -wal file is copied to it, which readers can delay.
+        with self._outside_transaction(connection):
+            self._checkpoint(connection, "TRUNCATE")
+        kept_bytes = os.path.getsize(self._path) + self._wal_bytes() - self.stored_bytes(connection)
+        is_blocked = kept_bytes > CHECKPOINT_BYTES
+        if is_blocked and self._lock_retry.note_in_use():
+            return False
+        self._repacked = 0
+        self._lock_retry.reset()
+        if is_blocked:
+            raise BackendError(f"{self.display_url}: could not free {kept_bytes >> 20} MB, because {self._obstacle()}")
+        return True
+
+    def _release_pages(self, connection: Connection) -> bool:
+        """Move some pages from the end of the file to free ones. Returns whether no free page is left."""
+        # VACUUM, which rewrites the whole file and blocks all other calls, is only needed for files that were created
+        # without auto_vacuum.
         with self._outside_transaction(connection):
             if connection.exec_driver_sql("PRAGMA auto_vacuum").scalar_one() != INCREMENTAL:
                 connection.exec_driver_sql(f"PRAGMA auto_vacuum = {INCREMENTAL}")
@@ -342,12 +372,8 @@ class SQLite(SeekingDialect):
                     connection.invalidate()
                 raise self.failure(error) from error
             self.files.note_content(self.stored_bytes(connection))
-            if free > PAGES_MOVED:
-                self._checkpoint_if_due(connection)
-                return False
-            # The file only gets shorter when the -wal file is copied to it, which readers can delay.
-            self._checkpoint(connection, "TRUNCATE")
-            return True
+            self._checkpoint_if_due(connection)
+        return bool(free <= PAGES_MOVED)
 
     def erase(self, connection: Connection, log_tables: Sequence[str]) -> bool:
         # Only VACUUM also clears the unused parts of pages that are in use.
@@ -500,20 +526,22 @@ class SQLite(SeekingDialect):
         """Warn about a -wal file that cannot be truncated, and again each time it has doubled."""
         if wal_bytes >= 2 * max(self._warned_bytes, WAL_LIMIT_BYTES):
             self._warned_bytes = wal_bytes
-            readers = self._readers()
-            if not readers and self._free_bytes() < wal_bytes:
-                reason = "the disk has no room to copy it to the database file"
-            else:
-                reason = f"{readers or 'another process'} has an open read transaction"
             _log.warn(
                 "{database}-wal has grown to {size} MB, because {reason}",
                 database=self._path,
                 size=wal_bytes >> 20,
-                reason=reason,
+                reason=self._obstacle(),
             )
         elif self._warned_bytes and wal_bytes <= WAL_LIMIT_BYTES:
             self._warned_bytes = 0
             _log.info("{database}-wal was truncated", database=self._path)
+
+    def _obstacle(self) -> str:
+        """Why the -wal file cannot be truncated."""
+        readers = self._readers()
+        if not readers and self._free_bytes() < self._wal_bytes():
+            return "the disk has no room to copy the changes to the database file"
+        return f"{readers or 'another process'} has an open read transaction"
 
     def _readers(self) -> str:
         """The other processes that are reading the database; empty if /proc/locks is not available."""

@@ -253,7 +253,7 @@ class AutoBackupTests(WiredCase):
         quota = alone.member.requests.quota
         quota.stop()
         for size, text in ((1 << 20, "not enough space for a temporary copy"), (3 << 20, "No space left on device")):
-            quota.size = quota.size._replace(total=size)
+            quota.size = quota.size._replace(total=1 << 40, in_use=size)
             self.back_up(alone).stopService()
             self.assertIn(text, self.errors[-1])
             self.assertIn("free some space there", self.errors[-1])

@@ -472,7 +472,7 @@ class ApplyQueueTests(SynchronousTestCase):
         swept = self.sweeper.swept(4)
         self.assertNoResult(swept)
         self.worker.release()
-        self.clock.advance(0.01)
+        self.clock.pump([0.01] * 2)
         self.successResultOf(swept)
 
     def test_an_invalid_entry(self) -> None:

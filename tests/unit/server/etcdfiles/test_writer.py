@@ -161,6 +161,8 @@ class ConsistencyTests(SynchronousTestCase):
         store.record(Bucket.CLUSTER, b"clusterVersion", b"3.5.0")
         source.applied = 9
         source.worker.drain()
+        source.sweeper.clock.advance(0.01)
+        source.worker.drain()
         copying = ensureDeferred(copy_state(source, Path(os.curdir), lambda: True))
         source.worker.drain()
         copy = self.successResultOf(copying)

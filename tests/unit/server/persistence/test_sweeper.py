@@ -58,10 +58,40 @@ class SweeperTests(SynchronousTestCase):
         self.assertNoResult(swept)
         self.clock.pump([0.01] * 6)
         self.successResultOf(swept)
-        self.assertEqual(self.rows(), 27)  # with the one that the compact revision made superfluous
+        self.assertEqual(self.rows(), 26)
         self.assertEqual(self.sweeper.done, 226)
         self.assertEqual(self.store.batch.records[Bucket.META, META_COMPACTION_DONE], b"226")
         self.assertEqual(self.clock.getDelayedCalls(), [])
+
+    def compact_like_release_1_1(self) -> None:
+        self.store.compact(251)
+        self.store.record(Bucket.META, META_COMPACTION_DONE, b"251")
+        self.read(MemoryBackend.compact, 250, 0, 1_000)
+        self.assertEqual(self.rows(), 2)
+
+    def test_a_start_deletes_what_an_earlier_release_has_left(self) -> None:
+        """The row that the compact revision has replaced is deleted without another compaction. The hash stays."""
+        self.compact_like_release_1_1()
+        before = hash_kv(self.backend, 251, 251)
+        CompactionSweeper(self.store, self.read, self.clock, 251, Metrics()).sweep()
+        self.clock.pump([0.01] * 2)
+        self.assertEqual((self.rows(), hash_kv(self.backend, 251, 251)), (1, before))
+
+    def test_a_snapshot_of_an_earlier_release_is_swept(self) -> None:
+        """The same is true for a snapshot."""
+        self.sweeper.hold()
+        self.compact_like_release_1_1()
+        self.sweeper.restored(251)
+        self.clock.pump([0.01] * 2)
+        self.assertEqual(self.rows(), 1)
+
+    def test_a_stopped_member_is_swept(self) -> None:
+        """An offline defragmentation finishes the compaction, and deletes nothing without one."""
+        self.read(sweeper.finish_compaction)
+        self.assertEqual(self.rows(), 250)
+        self.store.compact(251)
+        self.read(sweeper.finish_compaction)
+        self.assertEqual(self.rows(), 1)
 
     def test_a_compaction_at_revision_0_is_answered(self) -> None:
         """The first compaction may be at revision 0, which deletes nothing."""
@@ -78,7 +108,7 @@ class SweeperTests(SynchronousTestCase):
         self.clock.pump([0.01] * 20)
         self.successResultOf(first)
         self.successResultOf(second)
-        self.assertEqual(self.rows(), 2)
+        self.assertEqual(self.rows(), 1)
 
     def test_a_database_error_is_retried(self) -> None:
         """A failed batch is retried every second, and the error is logged once."""
@@ -92,7 +122,7 @@ class SweeperTests(SynchronousTestCase):
         self.clock.advance(1.0)
         self.clock.pump([0.01] * 10)
         self.successResultOf(swept)
-        self.assertEqual(self.rows(), 2)
+        self.assertEqual(self.rows(), 1)
 
     def test_an_error_that_stops_the_member(self) -> None:
         """There is no retry if the failure of a batch has stopped the sweeper."""
@@ -122,7 +152,7 @@ class SweeperTests(SynchronousTestCase):
         self.sweeper.release()
         self.clock.pump([0.01] * 10)
         self.successResultOf(swept)
-        self.assertEqual(self.rows(), 27)
+        self.assertEqual(self.rows(), 26)
 
     def test_a_compaction_during_a_hold_is_swept_afterwards(self) -> None:
         """The rows of a compaction during a hold are deleted after the release, unless the member stops first."""
@@ -133,7 +163,7 @@ class SweeperTests(SynchronousTestCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
         self.sweeper.release()
         self.clock.pump([0.01] * 10)
-        self.assertEqual(self.rows(), 2)
+        self.assertEqual(self.rows(), 1)
         self.sweeper.hold()
         self.sweeper.stop()
         self.sweeper.release()
@@ -155,7 +185,7 @@ class SweeperTests(SynchronousTestCase):
         self.assertNoResult(first)
         self.assertNoResult(second)
         self.clock.pump([0.01] * 10)
-        self.assertEqual(self.rows(), 2)
+        self.assertEqual(self.rows(), 1)
         self.successResultOf(first)
         self.successResultOf(second)
 
@@ -181,7 +211,7 @@ class SweeperTests(SynchronousTestCase):
         again = CompactionSweeper(self.store, self.read, self.clock, self.sweeper.done, Metrics())
         again.sweep()
         self.clock.pump([0.01] * 10)
-        self.assertEqual(self.rows(), 2)
+        self.assertEqual(self.rows(), 1)
 
     def test_changes_at_the_compact_revision_are_kept(self) -> None:
         """A watch from the compact revision on gets its deletions, which etcd loses (issue 18089)."""
@@ -306,6 +336,8 @@ class ReplacedTests(SynchronousTestCase):
     def read(self, function: Callable[..., Any], *arguments: Any) -> Deferred[Any]:
         if isinstance(getattr(function, "__self__", None), KVHash) and not self.hashing:
             return succeed(False)
+        if function.__name__ == "replaced":  # The second pass finds no rows.
+            return succeed((0, 0))
         asked: Deferred[Any] = Deferred()
         self.asked.append(asked)
         return asked
@@ -384,16 +416,16 @@ class ReplacedTests(SynchronousTestCase):
         self.assertEqual(self.asked, [])
 
     def test_waiting_compactions(self) -> None:
-        """Physical compactions whose rows are missing from the snapshot are answered."""
+        """Physical compactions are answered when the new database is swept."""
         self.store.compact(10)
         first = self.sweeper.swept(10)
         second = self.sweeper.swept(25)
         self.asked.clear()
         self.sweeper.hold()
         self.replace(25, 20)
-        self.successResultOf(first)
         self.assertNoResult(second)
         self.asked.pop().callback((1, 0))
+        self.successResultOf(first)
         self.successResultOf(second)
 
     def test_replaced_after_the_stop(self) -> None:

@@ -65,7 +65,8 @@ class MissingRowTests(WatchCase):
 
         The member stops in order to be repaired, and does not retry for ever.
         """
-        self.member.answer("Compact", pb.CompactionRequest(revision=self.put(b"k"), physical=True))
+        self.member.answer("Compact", pb.CompactionRequest(revision=self.put(b"k")))
+        self.member.clock.pump([0.01] * 2)
         self.member.store.index.limit_bytes = 0
         self.member.store.index.evict()
         self.patch(database, "read_unless_compacted", lambda keys, backend: {})

@@ -215,6 +215,22 @@ class SQLiteTests(WithBackend, OnSQLite, SynchronousTestCase):
         self.assertEqual(self.backend.size().total, self.path.stat().st_size)
         self.assertLess(max(sizes), full // 20)
 
+    def test_defragmentation_frees_the_space_between_rows(self) -> None:
+        """Deleting every second row frees half of the file. The other rows stay, and a repetition adds no page."""
+        rows = [put(main, b"key%d" % (main % 2 * main), b"%300d" % main) for main in range(1, 6_001)]
+        self.backend.write(Batch(rows))
+        while self.backend.compact(6_000, 0, 5_000)[1]:
+            pass
+        sizes = [self.backend.size().in_use]
+        for _ in range(2):
+            while not self.backend.defragment():
+                pass
+            sizes.append(self.path.stat().st_size)
+        self.assertLess(sizes[1], 0.65 * sizes[0])
+        self.assertLessEqual(sizes[2], sizes[1])
+        self.assertEqual(self.backend.scan(0, EVERYTHING, 6_000), [*rows[::2], rows[-1]])
+        self.backend.quick_check()
+
     def test_file_without_auto_vacuum_is_converted(self) -> None:
         """A database without incremental vacuum is rewritten once, and can then shrink like any other."""
         self.backend.close()
@@ -331,7 +347,7 @@ class SQLiteReaderTests(WithBackend, OnSQLite, SynchronousTestCase):
                 self.backend.sync()
                 size = self.backend.size()
         self.assertGreater(self.wal.stat().st_size, 15_000_000)
-        self.assertEqual(size.held, self.wal.stat().st_size - 1_000_000)
+        self.assertEqual(size.held, self.wal.stat().st_size)
         self.assertGreater(size.total, size.held + 15_000_000)
         warnings = [formatEvent(event) or "" for event in events]
         self.assertEqual(len(warnings), 2, warnings)  # at 4 MB, and again when the size has doubled
@@ -357,7 +373,7 @@ class SQLiteReaderTests(WithBackend, OnSQLite, SynchronousTestCase):
         self.patch(SQLite, "_free_bytes", lambda _: 1_000_000)
         with capturedLogs() as events:
             self.backend.size()
-        self.assertIn("because the disk has no room to copy it", formatEvent(events[0]) or "")
+        self.assertIn("because the disk has no room to copy", formatEvent(events[0]) or "")
 
     def test_start_after_a_crash_on_a_full_disk(self) -> None:
         """A killed member may leave a large -wal file. The next start empties it, even if the disk is almost full."""
@@ -379,7 +395,7 @@ class SQLiteReaderTests(WithBackend, OnSQLite, SynchronousTestCase):
         before = self.wal.stat().st_size
         self.backend.sync()
         self.assertGreater(self.wal.stat().st_size, before)  # because of the commit that syncs the file
-        self.assertEqual(self.backend.size().held, 0)
+        self.assertEqual(self.backend.size().held, self.wal.stat().st_size)
 
     def test_without_shared_memory(self) -> None:
         """On a file system without shared memory the member works, but other programs cannot read the database."""

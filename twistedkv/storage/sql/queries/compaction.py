@@ -26,6 +26,7 @@ from sqlalchemy import (
 from twistedkv.storage.backend import DamagedError
 from twistedkv.storage.sql.dialect import SeekingDialect, constant
 from twistedkv.storage.sql.schema import DELETED, key_revisions, revisions
+from twistedkv.storage.sql.usage import SpaceUsage
 
 # One step examines rows up to this size, because the database visits each page of the rows that it deletes.
 STEP_BYTES = 64 << 20
@@ -33,8 +34,8 @@ STEP_KEYS = 5_000  # One step examines about this many keys. Each takes about 10
 _NO_REASON, _CONFIRMED, _REFUTED = range(3)
 MISMATCH = "the database is damaged: key_revisions does not match the rows of a compaction"
 
-_after, _stop, _compacted, _limit = (
-    bindparam(name, type_=BigInteger) for name in ("after", "stop", "compacted", "limit")
+_after, _stop, _compacted, _limit, _last_earlier = (
+    bindparam(name, type_=BigInteger) for name in ("after", "stop", "compacted", "limit", "last_earlier")
 )
 _revision, _entry = revisions.c.revision, key_revisions.c
 
@@ -61,7 +62,7 @@ class CompactionQueries:
         self._step = select(func.count(), func.max(step.c.revision), func.sum(step.c.size))
 
         keys = select(revisions.c.key).where(_in_step(_revision)).group_by(revisions.c.key).subquery()
-        is_earlier = and_(dialect.equal(_entry.key, keys.c.key), _entry.revision <= _after)
+        is_earlier = and_(dialect.equal(_entry.key, keys.c.key), _entry.revision <= _last_earlier)
         joined = dialect.join_by_index(keys, key_revisions, is_earlier)
         found = joined.right.c
         totals = func.count(found.revision), dialect.joined(found.revision, ","), func.sum(found.value_bytes)
@@ -74,12 +75,25 @@ class CompactionQueries:
         self._new_rows = _Deletion(dialect, _in_step(_revision), _in_step(_entry.revision))
         self._rows_per_key = 1.0  # The ratio that the previous step has found.
 
-    def step(self, connection: Connection, compacted: int, after: int, limit: int) -> CompactionStep:
+    def step(
+        self,
+        connection: Connection,
+        compacted: int,
+        after: int,
+        limit: int,
+        *,
+        usage: SpaceUsage,
+        keeps_after: int | None = None,
+    ) -> CompactionStep:
         """Examine the next rows after the revision ``after``, and the earlier rows of their keys.
 
         ``compacted`` is packed. ``key_revisions`` must be complete up to it, and a transaction must be open.
+
+        Args:
+            keeps_after: delete no row after this revision, which is at most ``after``.
         """
-        bounds: dict[str, object] = {"after": after, "compacted": compacted}
+        last_earlier = after if keeps_after is None else keeps_after
+        bounds: dict[str, object] = {"after": after, "compacted": compacted, "last_earlier": last_earlier}
         limit = min(limit, int(STEP_KEYS * self._rows_per_key))
         while True:
             rows, stop, size_bytes = connection.execute(self._step, {**bounds, "limit": limit}).one()
@@ -93,10 +107,10 @@ class CompactionQueries:
             limit = max(1, rows * STEP_BYTES // size_bytes)
         deleted = 0
         if earlier:  # These go first, because the newer rows that confirm their deletion may be deleted next.
-            deleted, _ = self._earlier_rows.run(connection, {**bounds, "earlier": earlier}, earlier_rows)
+            deleted, _ = self._earlier_rows.run(connection, {**bounds, "earlier": earlier}, earlier_rows, usage)
             if deleted < earlier_rows:  # A row that has replaced one of the earlier rows has no entry.
                 raise DamagedError(MISMATCH)
-        more, keys = self._new_rows.run(connection, bounds, rows)
+        more, keys = self._new_rows.run(connection, bounds, rows, usage) if keeps_after is None else (0, rows)
         self._rows_per_key = rows / keys
         return CompactionStep(deleted + more, stop, [*map(int, earlier.split(","))] if earlier else [])
 
@@ -142,9 +156,10 @@ class _Deletion:
         self._unindex = delete(key_revisions).where(
             dialect.one_of(dialect.parts(_entry.key)[0], heads), examined_entries, _entry.revision.not_in(kept)
         )
-        self._drop = delete(revisions).where(examined, _revision.not_in(kept))
+        self._is_dropped = and_(examined, _revision.not_in(kept))
+        self._drop = delete(revisions).where(self._is_dropped)
 
-    def run(self, connection: Connection, bounds: dict[str, object], rows: int) -> tuple[int, int]:
+    def run(self, connection: Connection, bounds: dict[str, object], rows: int, usage: SpaceUsage) -> tuple[int, int]:
         """Examine this many rows. Returns how many of them were deleted, and how many keys they had."""
         keys, kept, oldest = connection.execute(self._kept, bounds).one()
         if kept and "-" in kept:
@@ -154,6 +169,7 @@ class _Deletion:
             bounds = {**bounds, "kept": kept or "", "oldest": oldest}
             if connection.execute(self._unindex, bounds).rowcount != dropped:
                 raise DamagedError(MISMATCH)
+            usage.subtract(connection, self._is_dropped, bounds)
             connection.execute(self._drop, bounds)
         return dropped, keys
 

@@ -50,6 +50,7 @@ from twistedkv.storage.sql.schema import (
     revisions,
     row_columns,
 )
+from twistedkv.storage.sql.usage import SpaceUsage
 
 ROWS_PER_SELECT = 500
 FIRST_ROWS = 64  # The first query of a page reads only this many rows, because a few large rows may fill the page.
@@ -379,7 +380,17 @@ class PlainCompaction:
         self._entries = entries.where(or_(is_earlier, _entry.revision.between(_first, _last)))
         self._drop = delete(revisions).where(_row.revision.in_(_wanted))
 
-    def step(self, connection: Connection, compacted: int, after: int, limit: int) -> CompactionStep:
+    def step(
+        self,
+        connection: Connection,
+        compacted: int,
+        after: int,
+        limit: int,
+        *,
+        usage: SpaceUsage,
+        keeps_after: int | None = None,
+    ) -> CompactionStep:
+        last_earlier = after if keeps_after is None else keeps_after
         heads: list[tuple[Any, ...]] = []
         earlier: dict[int, bytes] = {}  # The keys, by revision.
         stop = after  # The last revision examined.
@@ -392,19 +403,22 @@ class PlainCompaction:
             for revision, _, _, row_bytes in part:
                 stop = revision
                 size_bytes += row_bytes
-            for revision, key, value_bytes in self._earlier_entries(connection, part, after):
+            for revision, key, value_bytes in self._earlier_entries(connection, part, last_earlier):
                 size_bytes += 0 if revision in earlier else value_bytes
                 earlier[revision] = key
             if len(part) < count or stop == compacted:
                 break
         if dict(_among(connection, self._keys, earlier).values()) != earlier:
             raise DamagedError(compaction.MISMATCH)
-        kept = _kept(connection, self._keys, heads, compacted)
-        dropped = earlier | {revision: key for revision, key, *_ in heads if revision not in kept}
+        dropped = dict(earlier)
+        if keeps_after is None:
+            kept = _kept(connection, self._keys, heads, compacted)
+            dropped |= {revision: key for revision, key, *_ in heads if revision not in kept}
         last_dropped = {key: revision for revision, key in sorted(dropped.items())}
         if _delete_entries(connection, list(last_dropped.items())) != len(dropped):
             raise DamagedError(compaction.MISMATCH)
         for some in in_slices(sorted(dropped), ROWS_PER_SELECT):
+            usage.subtract(connection, _row.revision.in_(_wanted), {"wanted": some})
             connection.execute(self._drop, {"wanted": some})
         return CompactionStep(len(dropped), stop if heads else 0, list(earlier))
 

@@ -1,0 +1,49 @@
+"""The space that PostgreSQL needs for a row, and what keeps it from removing dead rows."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sqlalchemy import ColumnElement, Connection, func
+
+from twistedkv.gocompat.sizes import size_text
+from twistedkv.storage.backend import BackendError, Size
+from twistedkv.storage.sql.dialect import ROW_BYTES, constant
+from twistedkv.storage.sql.schema import dialect_of
+
+# Without dead rows, tables may be larger than their estimate by this factor, plus the size of empty tables.
+_MAX_FACTOR: Final = 1.5
+_EMPTY_BYTES: Final = 1 << 20
+
+# Every role sees these columns, except xact_start of other roles. A transaction that has written counts in any
+# database, because it holds back all later snapshots. These then have the same age, so the writer is sorted first.
+_OLDEST: Final = """SELECT holder FROM (
+    SELECT greatest(age(backend_xid), age(backend_xmin)), age(backend_xid), 'process ' || pid || ' (' || concat_ws(
+        ', ', 'user ' || usename, 'database ' || datname, nullif(application_name, ''),
+        'open for ' || date_trunc('second', clock_timestamp() - xact_start)
+    ) || ')'
+    FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND usename IS NOT NULL
+        AND (backend_xid IS NOT NULL OR datname IS NULL OR datname = current_database())
+    UNION ALL SELECT age(xmin), NULL, 'the replication slot ' || slot_name FROM pg_replication_slots
+    UNION ALL SELECT age(transaction), age(transaction), 'the prepared transaction ' || quote_literal(gid)
+    FROM pg_prepared_xacts
+) AS holders (age, write_age, holder) WHERE age > 0 ORDER BY age DESC, write_age DESC NULLS LAST LIMIT 1"""
+
+
+def row_bytes(*columns: ColumnElement[bytes]) -> ColumnElement[int]:
+    """The approximate space of a row, after compression. This reads no value that is stored outside of its row."""
+    return sum(map(func.pg_column_size, columns), constant(ROW_BYTES))
+
+
+def check_defragmented(connection: Connection, size: Size) -> None:
+    """Raise BackendError if VACUUM FULL has copied many dead rows, which it does without a warning."""
+    if size.total > _MAX_FACTOR * size.in_use + _EMPTY_BYTES and (oldest := oldest_transaction(connection)):
+        raise BackendError(
+            f"{dialect_of(connection).display_url}: could not free about {size_text(size.held)} of dead rows, which "
+            f"{oldest} may still read; they do not count against the quota. Try again when that transaction has ended"
+        )
+
+
+def oldest_transaction(connection: Connection) -> str:
+    """See :meth:`~twistedkv.storage.sql.dialect.Dialect.oldest_transaction`."""
+    return connection.exec_driver_sql(_OLDEST).scalar() or ""
