@@ -136,7 +136,9 @@ groups:
 
       - alert: KVDatabaseNearQuota
         # Fires when the database uses more than 80 % of its quota.
-        expr: etcd_mvcc_db_total_size_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.8
+        expr: >-
+          (twistedkv_database_quota_used_bytes or etcd_mvcc_db_total_size_in_bytes)
+          / (etcd_server_quota_backend_bytes > 0) > 0.8
         for: 10m
         labels:
           severity: warning
@@ -147,6 +149,20 @@ groups:
             the revision that `tkv endpoint status -w fields` shows, and release their space with `tkv
             defrag --cluster`. To prevent it, set --auto-compaction-retention=1h. If the keys themselves need the space,
             restart each member with a larger --quota-backend-bytes.
+
+      - alert: KVDatabaseBloated
+        # Fires when the files of the database are larger than its quota, and more than half of them is unused.
+        expr: >-
+          etcd_mvcc_db_total_size_in_bytes > (etcd_server_quota_backend_bytes > 0)
+          and etcd_mvcc_db_total_size_in_bytes > 2 * twistedkv_database_quota_used_bytes
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The database of {{ $labels.instance }} takes {{ $value | humanize1024 }}B, most of it unused.
+          description: >-
+            The quota does not limit deleted rows that the database keeps for an open transaction, so they can fill its
+            disk. End the transaction that `tkv doctor` names, if any, and run `tkv defrag --cluster`.
 
       - alert: KVQuotaNearlyFull
         # Fires when a prefix or a user has used 80 % of a limit for 5 minutes, unless the limit is 0.

@@ -27,20 +27,17 @@ from twistedkv.admin.facts import (
 from twistedkv.admin.latency import check_disks, check_round_trips
 from twistedkv.admin.links import as_peers_see, check_links
 from twistedkv.admin.probe import STANDBY_WAITS
+from twistedkv.admin.space import check_space, commands_to_free_space
 from twistedkv.admin.stuck import check_stuck
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
 from twistedkv.config.joining import REPLICA_SUFFIX
 from twistedkv.errors import MEMBER_WAITS
-from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.quotas.admin import HIGH, QuotaKind
 
 _MIN_SKEW_S: Final = 1.0  # Smaller differences cannot be measured.
 _EXPIRES_SOON: Final = timedelta(days=30)
-_FULL: Final = 0.8  # A warning is given when this fraction of the quota, or of the limit of open files, is used.
-# A warning is given when more than this fraction of the database file, and more than _WASTED_BYTES, is unused.
-_WASTED: Final = 0.5
-_WASTED_BYTES: Final = 100_000_000
+_FULL: Final = 0.8  # A warning is given when this fraction of the limit of open files is used.
 _MAX_LAG: Final = 5000  # A warning is given when a member is more than this many entries behind.
 _MIN_LEADER_CHANGES: Final = 3
 _HOUR_S: Final = 3600.0
@@ -251,8 +248,8 @@ def _check_alarms(facts: ClusterFacts) -> Iterator[Finding]:
         if alarm.alarm == pb.NOSPACE:
             text = f"{name} has exceeded its quota, so the cluster rejects writes"
             advice = (
-                f"Run `tkv compaction {facts.revision}`, `tkv defrag --cluster` and `tkv alarm disarm`. If that is "
-                "not enough, first delete keys, or increase --quota-backend-bytes"
+                f"Run {commands_to_free_space(facts)}, then `tkv alarm disarm`. If the keys themselves need the "
+                "space, first delete some and run doctor again, or increase --quota-backend-bytes"
             )
             yield Finding(Severity.PROBLEM, text, advice)
         elif alarm.alarm == pb.CORRUPT:
@@ -260,29 +257,6 @@ def _check_alarms(facts: ClusterFacts) -> Iterator[Finding]:
             yield Finding(Severity.PROBLEM, text, f"Stop it, and run `tkv member replace {alarm.memberID:x}`")
     if facts.alarms is not None and not facts.alarms:
         yield Finding(Severity.OK, "no alarms")
-
-
-def _check_space(facts: ClusterFacts) -> Iterator[Finding]:
-    highest = 0.0
-    measured = []
-    for member, status in with_status(facts):
-        quota = status.dbSizeQuota or member.metrics.get("etcd_server_quota_backend_bytes", 0)
-        share = status.dbSize / quota if quota > 0 else 0.0
-        highest = max(highest, share)
-        if quota > 0:
-            measured.append(member)
-        if share >= _FULL:
-            text = f"{member.label} uses {share:.0%} of its quota of {size_text(int(quota))}"
-            advice = (
-                f"Run `tkv compaction {facts.revision}` and `tkv defrag --cluster`, or increase --quota-backend-bytes"
-            )
-            yield Finding(Severity.WARNING, text, advice)
-        wasted = status.dbSize - status.dbSizeInUse
-        if wasted > _WASTED_BYTES and wasted > _WASTED * status.dbSize:
-            text = f"{size_text(wasted)} of the {size_text(status.dbSize)} in the database of {member.label} are unused"
-            yield Finding(Severity.WARNING, text, "Run `tkv defrag --cluster`")
-    if measured and highest < _FULL:
-        yield Finding(Severity.OK, f"at most {highest:.0%} of the database's quota is used{only_on(measured, facts)}")
 
 
 def _check_quotas(facts: ClusterFacts) -> Iterator[Finding]:
@@ -440,7 +414,7 @@ _CHECKS: Final[tuple[Callable[[ClusterFacts], Iterator[Finding]], ...]] = (
     _check_alarms,
     check_stuck,
     _check_primaries,
-    _check_space,
+    check_space,
     _check_quotas,
     _check_clocks,
     _check_certificates,

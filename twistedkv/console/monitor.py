@@ -17,6 +17,7 @@ from twisted.internet.task import deferLater
 from twistedkv.admin.facts import CERTIFICATE_ENDS, MemberFacts, ask_members, count_votes
 from twistedkv.admin.probe import ScrapedMetrics, probe, standby_state
 from twistedkv.admin.servers import ALARM, get_status
+from twistedkv.admin.space import quota_used_bytes
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
@@ -393,6 +394,7 @@ def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
         "size": status.dbSize,
         "used": status.dbSizeInUse,
         "quota": status.dbSizeQuota or member.metrics.get("etcd_server_quota_backend_bytes", 0),
+        "quotaUsed": quota_used_bytes(member, status),
         "term": status.raftTerm,
         "index": status.raftAppliedIndex,
         "lag": max(0, newest - status.raftAppliedIndex),

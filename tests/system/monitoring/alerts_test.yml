@@ -144,6 +144,24 @@ tests:
         eval_time: 20m
         exp_samples: [{labels: '{alertname="KVDatabaseNearQuota",job="kv",instance="a"}', value: 1}]
 
+  - name: Files larger than the quota, with mostly dead rows, and with mostly keys
+    interval: 1m
+    input_series:
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="kv",instance="a"}', values: 1200000000+0x30}
+      - {series: 'twistedkv_database_quota_used_bytes{job="kv",instance="a"}', values: 1000000+0x30}
+      - {series: 'etcd_server_quota_backend_bytes{job="kv",instance="a"}', values: 1000000000+0x30}
+      - {series: 'twistedkv_build_info{job="kv",instance="a"}', values: 1+0x30}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="kv",instance="b"}', values: 1200000000+0x30}
+      - {series: 'twistedkv_database_quota_used_bytes{job="kv",instance="b"}', values: 900000000+0x30}
+      - {series: 'etcd_server_quota_backend_bytes{job="kv",instance="b"}', values: 1000000000+0x30}
+      - {series: 'twistedkv_build_info{job="kv",instance="b"}', values: 1+0x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="KVDatabaseBloated",job="kv",instance="a"}', value: 1}
+          - {labels: '{alertname="KVDatabaseNearQuota",job="kv",instance="b"}', value: 1}
+
   - name: A full database with and without the metric for alarms, and one that only a reader keeps from shrinking
     interval: 1m
     input_series:

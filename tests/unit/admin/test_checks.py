@@ -259,7 +259,7 @@ class CheckTests(SynchronousTestCase):
         full = member(2, header=ResponseHeader(revision=70))
         findings = run_checks(ClusterFacts(_NOW, [member(1), full, member(3)], alarms))
         (advice,) = (each.advice for each in findings if "quota, so" in each.text)
-        self.assertIn("`tkv compaction 70`, `tkv defrag --cluster` and `tkv alarm disarm`", advice)
+        self.assertIn("`tkv compaction 70` and `tkv defrag --cluster`, then `tkv alarm disarm`", advice)
         self.assertIn("problem: the data of m3 differs", corrupt)
         for known, expected in (((), True), (None, False)):
             findings = run_checks(ClusterFacts(_NOW, [member(1)], known))
@@ -272,6 +272,19 @@ class CheckTests(SynchronousTestCase):
         self.assertIn("m1 uses 91% of its quota", self.found_one(member(1, quota), member(2), member(3)))
         wasteful = member(3, dbSize=3_000_000_000, dbSizeInUse=1_000_000_000)
         self.assertIn("2.0 GB of the 3.0 GB", self.found_one(member(1), member(2), wasteful))
+
+    def test_no_second_compaction_is_advised(self) -> None:
+        """A compaction at the compact revision would fail."""
+        full = member(1, probe_of({"etcd_debugging_mvcc_compact_revision": 70.0}), header=ResponseHeader(revision=70))
+        findings = run_checks(ClusterFacts(_NOW, [full], [AlarmMember(memberID=1, alarm=NOSPACE)]))
+        (advice,) = (finding.advice for finding in findings if "tkv defrag" in finding.advice)
+        self.assertNotIn("tkv compaction", advice)
+
+    def test_bloat_does_not_count_against_the_quota(self) -> None:
+        """Files that are larger than the quota cause only the warning about their unused part."""
+        metrics = probe_of({"twistedkv_database_quota_used_bytes": 1e6})
+        bloated = member(1, metrics, dbSize=50_000_000, dbSizeInUse=1_000_000, dbSizeQuota=32_000_000)
+        self.assertIn("49 MB of the 50 MB", self.found_one(bloated, member(2), member(3)))
 
     def test_clocks(self) -> None:
         """A difference that the seconds in the header cannot explain is reported."""

@@ -142,7 +142,8 @@ def all_methods(
         headers=headers,
         links=LinkTester(member.cluster, member.host.reactor),
         config=member.config,
-        has_remote_database=database.is_remote,
+        database=database,
+        applier=member.state.applier,
         keyring=database.keyring,
         verifier=verifier,
     )

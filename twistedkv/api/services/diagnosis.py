@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from twisted.internet.defer import TimeoutError
 
 from twistedkv.config.options import Config
 from twistedkv.errors import Code, RPCError
@@ -14,8 +17,14 @@ from twistedkv.pb.methods import INSPECT, REHEARSE
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.server.diagnosis.backupverifier import LIMIT_S, BackupVerifier
 from twistedkv.server.diagnosis.links import LinkTester
+from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.replies import ResponseHeaders, replying
+from twistedkv.state.apply import Applier
+from twistedkv.storage.backend import BackendError
+from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import Keyring
+
+DATABASE_TIMEOUT_S: Final = 2.0
 
 _COMMON: Final = (
     *("encryption_key_file", "encryption_key_command", "client_cert_auth", "peer_client_cert_auth", "extra_cert_hosts"),
@@ -58,7 +67,8 @@ class DiagnosisService:
     headers: ResponseHeaders
     links: LinkTester
     config: Config
-    has_remote_database: bool
+    database: MemberDatabase
+    applier: Applier
     keyring: Keyring | None
     verifier: BackupVerifier | None
 
@@ -75,13 +85,24 @@ class DiagnosisService:
             peer_urls=map(str, config.initial_advertise_peer_urls),
             common_options=common_options(config),
             election_timeout_ms=config.election_timeout_ms,
-            has_remote_database=self.has_remote_database,
-            has_remote_log=self.has_remote_database and config.log_in_storage,
+            has_remote_database=self.database.is_remote,
+            has_remote_log=self.database.is_remote and config.log_in_storage,
         )
+        if self.applier.auth.is_admin(call.caller):
+            response.oldest_transaction = await self._oldest_transaction()
         if self.keyring is not None:
             response.key = self.keyring.current
             response.keys.extend(self.keyring.ids)
         return self.headers.now() + response.SerializeToString()
+
+    async def _oldest_transaction(self) -> str:
+        """The oldest transaction in the database; empty if the database fails, which the member's status reports."""
+        if self.database.silent_s < DATABASE_TIMEOUT_S:  # Otherwise calls would pile up behind the one that hangs.
+            asking = self.database.run(lambda backend: Capabilities.of(backend).oldest_transaction())
+            with suppress(BackendError, TimeoutError):
+                oldest: str = await asking.addTimeout(DATABASE_TIMEOUT_S, self.database.clock)
+                return "".join(filter(str.isprintable, oldest))  # Other users choose the names in it.
+        return ""
 
     async def _rehearse(self, call: Call) -> bytes:
         wait_s = RehearseRequest.FromString(call.message).patience_seconds

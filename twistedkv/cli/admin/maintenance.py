@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING
 
 import click
@@ -16,7 +17,7 @@ from twistedkv.cli.arguments import (
     password_command_option,
     storage_option,
 )
-from twistedkv.cli.command import Command, Group
+from twistedkv.cli.command import Command, Group, current_settings
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.memberoptions import member_options
 from twistedkv.cli.options import ANY_PATH
@@ -56,7 +57,7 @@ async def disarm(channel: Channel) -> None:
     _show_alarms(disarmed)
 
 
-@click.command(cls=Command, example="defrag --cluster --command-timeout 60s")
+@click.command(cls=Command, example="defrag --cluster")
 @cluster_option
 @click.option("--data-dir", metavar="DIR", type=ANY_PATH, help="Defragment the data directory of a stopped member.")
 @storage_option
@@ -65,7 +66,10 @@ async def disarm(channel: Channel) -> None:
 @ignored_timeout_option
 @member_options("storage", "storage-password-command")
 def defrag(data_dir: str | None, storage: str, storage_password_command: str) -> None:
-    """Release unused disk space. A server may not respond during defragmentation."""
+    """Release unused disk space. A server may not respond during defragmentation.
+
+    The time grows with the database, so there is no timeout unless you set --command-timeout.
+    """
     if data_dir is not None:
         from twistedkv.app.data.offline import defragment
         from twistedkv.cli.admin.snapshot import file_errors
@@ -78,12 +82,13 @@ def defrag(data_dir: str | None, storage: str, storage_password_command: str) ->
 
     async def defragment_each(channel: Channel) -> bool:
         complete = True
+        timeout_s = None if "command_timeout" in current_settings().given else inf
         for endpoint in await selected_endpoints(channel):
             began_s = channel.reactor.seconds()
             error = ""
-            async with channel.only(endpoint) as server_channel:
+            async with channel.only(endpoint, wait_for_ready=timeout_s is None) as server_channel:
                 try:
-                    await server_channel.unary(methods.DEFRAGMENT, pb.DefragmentRequest())
+                    await server_channel.unary(methods.DEFRAGMENT, pb.DefragmentRequest(), timeout_s)
                 except KVError as refused:
                     error = refused.text
             took = duration_text(channel.reactor.seconds() - began_s)

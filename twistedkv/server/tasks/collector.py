@@ -34,7 +34,7 @@ class MemberMetrics(Collector):
         is_split = database.has_several_primaries()
         store, lessor, counts = applier.store, applier.lessor, applier.executor.counts
         hub, leases, reads, size = requests.hub, requests.leases, requests.reads, requests.quota.size
-        retention = member.config.auto_compaction_retention
+        retention, quota_used = member.config.auto_compaction_retention, requests.quota.estimated_bytes
         for name, text, value in (
             ("etcd_server_has_leader", "1 if this member knows a leader.", member.leader != 0),
             ("etcd_server_is_leader", "1 if this member is the leader.", member.is_leader),
@@ -54,6 +54,7 @@ class MemberMetrics(Collector):
             ("twistedkv_raft_term", "Current Raft term.", wal.node.term),
             ("twistedkv_raft_log_bytes", "Size of the Raft log in memory.", wal.node.log.size_bytes),
             ("twistedkv_raft_backlog_bytes", "Size of the entries that are not applied yet.", wal.node.backlog_bytes),
+            ("twistedkv_database_quota_used_bytes", "Size that counts against the database quota.", quota_used),
             ("twistedkv_database_backlog_bytes", "Size of the changes not in the database.", database.backlog_bytes),
             ("twistedkv_auto_compaction_retention", "Seconds or revisions of history; 0 keeps all.", retention),
             ("etcd_debugging_mvcc_keys_total", "Number of keys.", len(store.index)),

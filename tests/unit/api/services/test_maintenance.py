@@ -22,6 +22,7 @@ from twistedkv.errors import (
     RequestTimeoutError,
     TooManyRequestsError,
 )
+from twistedkv.pb.diagnosis_pb2 import InspectRequest
 from twistedkv.pb.rpc_pb2 import (
     CORRUPT,
     AlarmRequest,
@@ -139,6 +140,26 @@ class DefragmentTests(MaintenanceCase):
         call.done = True
         database.release()
         self.assertEqual((self.left, self.metrics.defragmenting), (1, 0))
+
+    def test_the_compaction_ends_first(self) -> None:
+        """A defragmentation waits until the rows of the last compaction are deleted."""
+        sweeper = self.member.member.state.sweeper
+        sweeper.hold()
+        self.member.answer("Compact", CompactionRequest(revision=1))
+        call = self.call("Defragment")
+        self.assertEqual(self.left, 3)
+        sweeper.release()
+        self.member.turn()
+        self.assertEqual((call.sent, self.left), ([b""], 0))
+
+    def test_a_pass_from_before_the_compaction_is_repeated(self) -> None:
+        """The rest of an interrupted pass would not free the space of a later compaction."""
+        self.test_a_client_that_leaves()
+        self.member.answer("Compact", CompactionRequest(revision=1))
+        steps = iter([True, False, True])
+        self.patch(self.member.backend, "defragment", lambda: next(steps))
+        self.member.answer("Defragment")
+        self.assertEqual(list(steps), [])
 
     def test_a_database_that_refuses(self) -> None:
         """An error of the database is returned."""
@@ -266,6 +287,17 @@ class StatusTests(MaintenanceCase):
         self.member.clock.advance(1)
         self.assertEqual(self.errors("root"), [f"{DATABASE_FAILS}: db.example.com: the disk is full"])
         self.assertEqual(self.errors("ann"), [DATABASE_FAILS])
+
+    def test_only_administrators_see_the_oldest_transaction(self) -> None:
+        """Inspect names it without control characters, and also responds if the database fails."""
+        self.member.add_user("ann")
+        self.member.enable_auth()
+        self.member.backend.oldest_transaction = lambda: "process 7\x1b"
+        request = InspectRequest(skips_links=True)
+        for user, expected in (("root", "process 7"), ("ann", "")):
+            self.assertEqual(self.member.answer("Inspect", request, user).oldest_transaction, expected)
+        self.refuse("oldest_transaction", "connection refused")
+        self.assertEqual(self.member.answer("Inspect", request, "root").oldest_transaction, "")
 
     def test_log_that_cannot_be_written(self) -> None:
         """The status gives the reason why the log cannot be written, even if the database is on another disk."""

@@ -16,8 +16,8 @@ function roleOf(member) {
 
 /** @param {{member: server.Status}} properties */
 function Space({ member }) {
-  const { size, used, quota } = member;
-  const share = quota > 0 ? size / quota : 0;
+  const { size, used, quota, quotaUsed } = member;
+  const share = quota > 0 ? quotaUsed / quota : 0;
   return html`
     ${sizeLabel(size)}${size > used && html` <span class="muted">(${sizeLabel(used)} in use)</span>`}
     ${

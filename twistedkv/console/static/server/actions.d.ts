@@ -252,6 +252,7 @@ declare namespace server {
     size: number;
     used: number;
     quota: number;
+    quotaUsed: number;
     term: number;
     index: number;
     lag: number;
