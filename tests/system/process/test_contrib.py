@@ -35,6 +35,11 @@ class SystemdTests(SynchronousTestCase):
             done = subprocess.run([analyze, *check, str(unit)], capture_output=True, text=True, check=False)
             self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
 
+    def test_specifiers(self) -> None:
+        """The units and the recipes in their comments use only the specifiers in systemd.unit(5) of version 249."""
+        for unit in (_CONTRIB / "twistedkv.service", *(ROOT / "examples").rglob("*.service")):
+            self.assertLessEqual(set(re.findall("%(.)", unit.read_text())), set("abBCEfgGhHiIjJlLmnNopPsStTuUvVwW%"))
+
     def test_restarts(self) -> None:
         """systemd never gives up."""
         self.assertIn("StartLimitIntervalSec=0", (_CONTRIB / "twistedkv.service").read_text().splitlines())
@@ -48,7 +53,8 @@ class SystemdTests(SynchronousTestCase):
     def test_own_certificates(self) -> None:
         """With the unit's recipe, clients need a certificate, and each file that it names is passed to the service."""
         text = (_CONTRIB / "twistedkv.service").read_text()
-        variables = dict(re.findall(r"(\w+)=%d/(\S+)", text))
+        variables = dict(re.findall(r"(\w+_FILE)=(\S+)", text))
+        self.assertIn("WorkingDirectory=/run/credentials/%n\n", text)
         self.assertEqual(set(variables.values()), set(re.findall(r"LoadCredential=([^:]+):", text)))
         self.assertTrue(tls_for_clients(load_config({}, variables)).requires_client_certificate)
 
