@@ -28,6 +28,7 @@ from twistedkv.api.http.jsonpb import from_json, to_json
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.config.invitations import InvitationToken
 from twistedkv.config.urls import MemberURL
+from twistedkv.files.environment import parse_environment
 from twistedkv.gocompat.jsonparse import JSONError
 from twistedkv.keyspace.records import RecordError, read_records
 from twistedkv.keyspace.timeparse import parse_time, time_text
@@ -352,6 +353,11 @@ def _read_token(data: bytes) -> None:
             InvitationToken.read(f"twistedkv --join tkv1{text.decode('utf-8', 'surrogateescape')}")
 
 
+def _read_environment(data: bytes) -> None:
+    with suppress(ValueError):
+        parse_environment(data)
+
+
 # --- the HTTP API ----------------------------------------------------------------------------------------------------
 
 
@@ -432,6 +438,7 @@ TARGETS: Final[dict[str, FuzzTarget]] = {
     "import": FuzzTarget(_import_seeds, _read_import),
     "times": FuzzTarget(_time_seeds, _read_time),
     "tokens": FuzzTarget(_token_seeds, _read_token),
+    "environment": FuzzTarget(lambda: [b"# a\nA=b \\\n c\r\n; d\nB = '$e'\nC=\"\\$f\"\nD=\n"], _read_environment),
     "instances": FuzzTarget(_instance_seeds, _read_instance),
     "definitions": FuzzTarget(lambda: [_DEFINITION], _read_definition),
 }

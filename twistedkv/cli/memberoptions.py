@@ -105,10 +105,10 @@ def use_installed_member() -> str:
     if not os.access(layout.CONFIG_FILE, os.R_OK) or any(name.startswith(_PREFIXES) for name in os.environ):
         return ""
     if os.access(layout.S3_VARIABLES_FILE, os.R_OK) and os.environ.keys().isdisjoint(_AWS_LOGINS):
-        from twistedkv.keyspace.syntax import read_variables  # slow to import
+        from twistedkv.files.environment import parse_environment  # slow to import
 
         with as_command_error(ValueError, text=f"{layout.S3_VARIABLES_FILE}: {{}}"):
-            for name, text in read_variables(layout.S3_VARIABLES_FILE.read_text("utf-8-sig")):
+            for name, text in parse_environment(layout.S3_VARIABLES_FILE.read_bytes()).items():
                 os.environ.setdefault(name, text)
     return str(layout.CONFIG_FILE)
 

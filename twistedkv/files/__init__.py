@@ -1,1 +1,1 @@
-"""Handles files: their permissions, their paths, and the lines of their errors."""
+"""Handles files: their permissions, their paths, the lines of their errors, and systemd's files of variables."""

@@ -33,6 +33,13 @@ _HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 _INSTALL: Final = (
     "install twistedkv into /opt/twistedkv, with a Python that all users can run: see `tkv help production`"
 )
+# systemd.exec(5) lists these. The service's home is its data directory, which is accessible only inside the unit.
+_SYSTEMD_VARIABLES: Final = {
+    "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+    "HOME": "/nonexistent",
+    "USER": USER,
+    "LOGNAME": USER,
+}
 _CONNECT_TIMEOUT_S: Final = 5
 _PROBE_TIMEOUT_S: Final = 300  # This is longer than the timeouts for S3 and databases, which have better messages.
 
@@ -65,7 +72,7 @@ def check_member(setup: MemberSetup) -> None:
         if not directory.is_dir():
             raise InstallError(f"there is no directory {directory} for the backups", "create or mount it")
     if layout.KEY_FILE.exists():
-        keyring_of(setup.config)
+        _check_key(setup)
     if not setup.has_data:
         try:
             check_ports(setup.config)
@@ -94,7 +101,7 @@ def check_as_service(setup: MemberSetup) -> None:
             text=True,
             errors="replace",
             cwd="/",
-            env={"PATH": os.defpath, "HOME": "/nonexistent", **setup.member_variables, **setup.s3_variables},
+            env=_service_variables(setup),
             user=user,
             group=group,
             extra_groups=os.getgrouplist(USER, group),
@@ -122,6 +129,22 @@ def is_unused(directory: Path) -> bool:
     """Whether only root can write to a directory, and has not done so. The service's user may then become its owner."""
     status = directory.stat()
     return status.st_uid == 0 and not status.st_mode & stat.S_IWOTH and set(os.listdir(directory)) <= {"lost+found"}
+
+
+def _service_variables(setup: MemberSetup) -> dict[str, str]:
+    return {**_SYSTEMD_VARIABLES, **setup.member_variables, **setup.s3_variables}
+
+
+def _check_key(setup: MemberSetup) -> None:
+    """Read the key as root, because its file may not have its group yet. Its command gets the service's variables."""
+    own_variables = dict(os.environ)
+    os.environ.clear()
+    try:
+        os.environ.update(_service_variables(setup))
+        keyring_of(setup.config)
+    finally:
+        os.environ.clear()
+        os.environ.update(own_variables)
 
 
 def _hint_for(reason: str, setup: MemberSetup) -> str:

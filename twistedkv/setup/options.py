@@ -15,8 +15,7 @@ from twistedkv.config.invitations import InvitationToken
 from twistedkv.config.load import KNOWN, load_config
 from twistedkv.config.options import Config
 from twistedkv.files import layout
-from twistedkv.keyspace.formats import RecordError
-from twistedkv.keyspace.syntax import read_variables
+from twistedkv.files.environment import parse_environment
 from twistedkv.server.backup.s3 import SCHEME
 from twistedkv.setup import templates
 from twistedkv.setup.steps import InstallError, is_edited
@@ -84,7 +83,7 @@ def resolve(backup_dir: str, member_flags: Mapping[str, str], environment: Mappi
     else:
         flags |= {"backup-dir": backup_dir, "encryption-key-file": str(layout.KEY_FILE)}
     # The options are passed as flags, so that errors name the flags.
-    config = load_config({**flags, **member_flags}, variables)
+    config = load_config({**flags, **member_flags}, variables | variables_in(layout.S3_VARIABLES_FILE))
     # Without these options, the variables in root's shell may have nothing to do with the backups.
     may_change = config.backup_dir.startswith(SCHEME) and (backup_dir or "join" in member_flags)
     return MemberSetup(config, has_data, text, variables, _s3_variables(environment if may_change else {}))
@@ -93,10 +92,10 @@ def resolve(backup_dir: str, member_flags: Mapping[str, str], environment: Mappi
 def variables_in(path: Path) -> dict[str, str]:
     """The variables in a file for ``EnvironmentFile=``; none if it does not exist."""
     try:
-        return dict(read_variables(path.read_text("utf-8-sig", "surrogateescape")))
+        return parse_environment(path.read_bytes())
     except FileNotFoundError:
         return {}
-    except RecordError as error:
+    except ValueError as error:
         raise InstallError(f"{path}: {error}") from None
 
 
@@ -107,7 +106,9 @@ def _has_data(directory: Path) -> bool:
 
 def _member_variables(flags: Mapping[str, str], has_data: bool) -> dict[str, str]:
     path = layout.MEMBER_VARIABLES_FILE
-    given, current = _as_variables(flags), variables_in(path)
+    given = _as_variables(flags)
+    # The member treats an empty option as unset.
+    current = {name: text for name, text in variables_in(path).items() if text or not name.startswith("TWISTEDKV_")}
     if has_data and _JOIN in given and given[_JOIN] != current.get(_JOIN):
         raise InstallError(
             "this machine already has a member, which did not join with this invitation",

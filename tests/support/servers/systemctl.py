@@ -58,7 +58,7 @@ def start():
         return 0
     user, (command,) = pwd.getpwnam(settings("User")[-1]), settings("ExecStart")
     prepare_state(user)
-    variables = {"NOTIFY_SOCKET": "@notify", "JOURNAL_STREAM": ""}
+    variables = {"NOTIFY_SOCKET": "@notify", "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"}
     for file in (Path(name.removeprefix("-")) for name in settings("EnvironmentFile")):
         if file.exists():
             variables |= dict(word.split("=", 1) for word in shlex.split(file.read_text(), comments=True))

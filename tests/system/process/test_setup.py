@@ -45,6 +45,36 @@ class SetupTests(HostsCase):
         self.a.run("echo TWISTEDKV_NAME=a > /etc/default/twistedkv")
         self.assert_refused(self.a, FIRST, "TWISTEDKV_ADDRESS")
 
+    def test_lines_that_systemd_ignores_are_refused(self):
+        self.a.run("mkdir /etc/twistedkv.d")
+        for path in ("/etc/twistedkv.d/s3.env", "/etc/default/twistedkv"):
+            self.a.run(f"cat > {path}", "A=1\nexport B=2\n")
+            self.assert_refused(self.a, FIRST, f"{path}: line 2")
+            self.a.run(f"rm {path}")
+
+    def test_empty_options_are_unset(self):
+        self.a.run("cat > /etc/default/twistedkv", "TWISTEDKV_NAME=a\nTWISTEDKV_JOIN=\nTWISTEDKV_ADDRESS=\n")
+        self.assert_refused(self.a, FIRST, "TWISTEDKV_ADDRESS")
+        self.a.run(f"echo TWISTEDKV_ADDRESS={self.a.address} >> /etc/default/twistedkv; {FIRST}")
+
+    def test_password_command_has_the_path_of_a_service(self):
+        """The command runs before the connection to the database fails."""
+        script = "#!/bin/sh\necho $USER | tee /mnt/out/user\n"
+        self.a.run("mkdir -m 777 /mnt/out; install /dev/stdin /usr/local/bin/print-token", script)
+        options = ("NAME=a", f"ADDRESS={self.a.address}", "STORAGE=postgresql://kv@127.0.0.1/kv")
+        lines = [f"TWISTEDKV_{option}\n" for option in (*options, "STORAGE_PASSWORD_COMMAND=print-token")]
+        self.a.run("cat > /etc/default/twistedkv", "".join(lines))
+        self.assert_refused(self.a, FIRST, "127.0.0.1")
+        self.assertEqual(self.a.run("cat /mnt/out/user"), "twistedkv\n")
+
+    def test_key_command_has_the_variables_of_the_service(self):
+        self.a.run(FIRST)
+        self.a.run("sed -i /^encryption-key-file/d /etc/twistedkv.d/cluster.toml")
+        self.a.run("cat >> /etc/default/twistedkv", f"TWISTEDKV_ENCRYPTION_KEY_COMMAND=print-key\nSOURCE={KEY}\n")
+        self.a.run("install /dev/stdin /mnt/print-key", '#!/bin/sh\ncat "$SOURCE"\n')
+        self.assert_refused(self.a, f"SOURCE={KEY} PATH=/mnt:$PATH tkv setup", "--encryption-key-command")
+        self.a.run("mv /mnt/print-key /usr/local/bin; sudo tkv setup; systemctl restart twistedkv")
+
     def test_second_run_changes_nothing(self):
         self.a.run(FIRST)
         before, process = self.a.files(), self.a.run("cat /run/twistedkv.pid")
