@@ -5,6 +5,8 @@ from __future__ import annotations
 from tests.support.clients.curl import WANTS_EVENTS
 from tests.support.load.standbycase import StandbyCase
 from tests.support.servers.httpapi import CREATE_ONLY, HTTPCase, if_match, when_available
+from tests.support.servers.portoptions import PortOptionsCase
+from tests.support.servers.standby import StandbyProcess
 
 
 class TakeoverTests(StandbyCase, HTTPCase):
@@ -30,3 +32,12 @@ class TakeoverTests(StandbyCase, HTTPCase):
         standby.delete("/kv/lock")
         resumed.wait_for_event("delete")
         self.assertEqual(resumed.changes(), [("put", "missed"), ("delete", "lock")])
+
+
+class PortOptionsTests(StandbyCase, PortOptionsCase):
+    def test_options_apply_to_a_standby(self) -> None:
+        plaintext = StandbyProcess(self.directory / "three", None, self.pair.standby.options)
+        self.set_options(plaintext)
+        self.addCleanup(plaintext.kill9)
+        plaintext.spawn()
+        self.assert_options_apply(plaintext)

@@ -16,6 +16,8 @@ from tests.support.protocols.httpfakes import PEER, FakeTransport, request
 from twistedkv.api.audit import AuditRecorder
 from twistedkv.api.http.site import AccessRules, HTTPSite
 from twistedkv.api.rest.builder import RestAPI
+from twistedkv.api.rest.origins import AllowedOrigins
+from twistedkv.api.rest.site import RestSite
 from twistedkv.protocols.httpserver import HTTP1Server
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.state.cluster.members import MemberInfo
@@ -143,7 +145,8 @@ class RestMember(ServingMember):
             log_failure=lambda error, path: self.logged.append(error),
         )
         self.rest.start()
-        site = HTTPSite(None, wall_s, rules=AccessRules(frozenset(member.config.cors)), rest=self.rest.site)
+        rest = RestSite(AllowedOrigins(member.config.cors), self.rest.handlers)
+        site = HTTPSite(None, wall_s, rules=AccessRules(frozenset(member.config.cors)), rest=rest)
         self.server = HTTP1Server(self.clock, site, WriteBatch(self.clock, member.host.slicer))
 
     def _audit(self, line: bytes) -> bool:

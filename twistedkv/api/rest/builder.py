@@ -11,9 +11,8 @@ from twistedkv.api.rest.directories import DirectoryHandler
 from twistedkv.api.rest.exchange import RestServices
 from twistedkv.api.rest.keys import KeyHandler
 from twistedkv.api.rest.leases import KeyLeases
-from twistedkv.api.rest.origins import AllowedOrigins
 from twistedkv.api.rest.revisions import RevisionResolver
-from twistedkv.api.rest.site import RestHandlers, RestSite
+from twistedkv.api.rest.site import RestHandlers
 from twistedkv.api.rest.transactions import TransactionHandler
 from twistedkv.api.rest.watching.polls import LongPolls
 from twistedkv.api.rest.watching.streams import EventStreams
@@ -61,7 +60,7 @@ class RestAPI:
             count_watches=users.count_watches,
         )
         leases = KeyLeases(lessor=applier.lessor, new_id=member.requests.ids.next_lease)
-        handlers = RestHandlers(
+        self.handlers = RestHandlers(
             services=RestServices(
                 table=table, observer=observer, auth=applier.auth, passwords=passwords, log_failure=log_failure
             ),
@@ -74,7 +73,6 @@ class RestAPI:
             ),
             max_request_bytes=config.max_request_bytes,
         )
-        self.site = RestSite(AllowedOrigins(config.cors), handlers)
 
     def start(self) -> None:
         """Begin to observe changes of the leader, and of users and roles."""

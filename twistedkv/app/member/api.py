@@ -14,7 +14,6 @@ from twistedkv.api.access import AccessControl
 from twistedkv.api.audit import AuditRecorder
 from twistedkv.api.http.endpoints import ClientEndpoints, MonitoringEndpoints
 from twistedkv.api.http.health import MemberHealth
-from twistedkv.api.http.site import AccessRules, HTTPSite
 from twistedkv.api.interceptor import Interceptor
 from twistedkv.api.rest.builder import RestAPI
 from twistedkv.api.services.auth import DeleteUser
@@ -142,24 +141,24 @@ class ClientPortsService(Service):
         self._threads.stop()
 
     def _serve(self) -> None:
-        member, audit, observer = self._member, self._audit, self._observer
-        config, metrics, wall_s = member.config, member.metrics, member.host.wall_s
+        member, audit = self._member, self._audit
+        config, metrics = member.config, member.metrics
         metrics.count_calls_of(self._table.by_path.values())
-        gateway = self.ports.gateway(self._table, observer) if config.enable_grpc_gateway else None
         v2 = None
         if config.enable_v2:
             on_answered = audit.answered_v2 if audit else None
             v2 = v2_site(member, self._reconfiguration, self._v2_stats, self._passwords, on_answered)
         health = MemberHealth(member)
-        rules = AccessRules(frozenset(config.cors), frozenset(config.host_whitelist))
-        console = self._console() if config.enable_ui else None
-        rest = self._rest.site if config.enable_http_api else None
         quotas = self.quotas.metrics
-        endpoints = ClientEndpoints(health, metrics.exposition, metrics, quotas.for_clients)
-        site = HTTPSite(endpoints, wall_s, gateway, v2, rules, console, rest)
-        monitored = MonitoringEndpoints(health, metrics.exposition, metrics, quotas.for_administrators)
-        monitoring = HTTPSite(monitored, wall_s)
-        self.ports.serve(self._table, site, monitoring, observer, console)
+        self.ports.serve(
+            self._table,
+            self._observer,
+            endpoints=ClientEndpoints(health, metrics.exposition, metrics, quotas.for_clients),
+            monitoring=MonitoringEndpoints(health, metrics.exposition, metrics, quotas.for_administrators),
+            rest=self._rest.handlers,
+            v2=v2,
+            console=self._console() if config.enable_ui else None,
+        )
 
     def _console(self) -> ConsoleSite:
         from twistedkv.app.member.console import MemberLogin  # The console is rarely used, so its imports are deferred.

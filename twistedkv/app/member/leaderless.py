@@ -15,9 +15,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 from twisted.logger import Logger
 
-from twistedkv.api.http.site import HTTPSite
-from twistedkv.api.rest.origins import AllowedOrigins
-from twistedkv.api.rest.site import NoHandlers, RestSite
+from twistedkv.api.rest.site import NoHandlers
 from twistedkv.api.standby import LeaderlessEndpoints, leaderless_methods
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.errors import NoLeaderError
@@ -65,12 +63,10 @@ class LeaderlessService(Service):
         if self._has_opened or member.leader or me is None or not me.client_urls:  # A new member has no data to offer.
             return
         self._has_opened = True
-        config, metrics, methods = member.config, member.metrics, leaderless_methods()
+        metrics, methods = member.metrics, leaderless_methods()
         endpoints = LeaderlessEndpoints(lambda: metrics.exposition(self._member_metrics.collect()))
-        rest = RestSite(AllowedOrigins(config.cors), NoHandlers(NoLeaderError())) if config.enable_http_api else None
-        site = HTTPSite(endpoints, ports.wall_s, ports.gateway(methods, metrics), rest=rest)
         try:
-            ports.serve(methods, site, site, metrics)
+            ports.serve(methods, metrics, endpoints=endpoints, monitoring=endpoints, rest=NoHandlers(NoLeaderError()))
         except CannotListenError as error:
             self._on_failure(error)
             return

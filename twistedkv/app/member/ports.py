@@ -11,8 +11,11 @@ from twisted.internet.interfaces import IProtocol
 from twisted.logger import Logger
 
 from twistedkv.api.http.gateway import JSONGateway
-from twistedkv.api.http.site import HTTPSite
+from twistedkv.api.http.site import AccessRules, HTTPSite, PlainEndpoints
+from twistedkv.api.rest.origins import AllowedOrigins
+from twistedkv.api.rest.site import NoHandlers, RestHandlers, RestSite
 from twistedkv.api.standby import refused_methods
+from twistedkv.api.v2.site import V2Site
 from twistedkv.config.addresses import to_open
 from twistedkv.config.options import Config
 from twistedkv.config.urls import MemberURL
@@ -73,7 +76,7 @@ class ClientPorts:
         self._write_batch = write_batch
         self._tls = tls
         self._max_message_bytes = config.max_request_bytes + GRPC_OVERHEAD_BYTES
-        self.wall_s = wall_s
+        self._wall_s = wall_s
         self._on_client = on_client
         self._limits = HTTP2Limits(concurrent_streams=min(config.max_concurrent_streams, 2**31 - 1))
         # Over TLS, etcd serves gRPC through Go's HTTP server (embed/serve.go), which does not limit the clients' pings,
@@ -91,44 +94,55 @@ class ClientPorts:
         # Each of these fires when a port that could not be opened completely is closed again.
         self._failed: list[Deferred[None]] = []
 
-    def gateway(self, methods: MethodTable, observer: CallObserver) -> JSONGateway:
-        """Create the JSON gateway for ``methods``, with the size limit that these ports have for gRPC."""
-        slicer = Slicer(self._reactor, contention=self._write_batch.slicer.contention)
-        return JSONGateway(methods, self._reactor, self._max_message_bytes, log_failure, observer, slicer)
-
     def serve(
         self,
         methods: MethodTable,
-        site: HTTPSite,
-        monitoring: HTTPSite,
         observer: CallObserver,
+        *,
+        endpoints: PlainEndpoints,
+        monitoring: PlainEndpoints,
+        rest: RestHandlers | NoHandlers,
+        v2: V2Site | None = None,
         console: Site | None = None,
     ) -> None:
         """Open the ports, or replace what they serve, and ask the connected clients to connect again.
 
+        The site is built here, so that the same options apply whether the member serves, has no quorum or is a standby.
+
         Args:
-            methods: the gRPC methods.
-            site: serves the other requests of clients.
-            monitoring: serves the requests to the metrics URLs.
+            methods: the methods of gRPC and of the JSON gateway.
             observer: counts calls and bytes.
-            console: serves browsers that lack the certificate that other clients need.
+            endpoints: health, version and metrics on the client URLs.
+            monitoring: the same on the metrics URLs.
+            rest: answers the requests to the HTTP API.
+            console: also serves browsers that lack the certificate that other clients need.
 
         Raises:
             CertificateError: the certificate files cannot be used.
             twisted.internet.error.CannotListenError: an address is in use.
         """
         config, none = self._config, MethodTable(())
+        site = HTTPSite(
+            endpoints,
+            self._wall_s,
+            gateway=self._gateway(methods, observer) if config.enable_grpc_gateway else None,
+            v2=v2,
+            rules=AccessRules(frozenset(config.cors), frozenset(config.host_whitelist)),
+            console=console,
+            rest=RestSite(AllowedOrigins(config.cors), rest) if config.enable_http_api else None,
+        )
         self._serve(_THIS_PROCESS, (), methods, site, observer)
         if config.listen_client_http_urls:
             self._serve("HTTP", config.listen_client_http_urls, none, site, observer, console)
-            site, console = HTTPSite(None, self.wall_s), None  # The client URLs then serve only gRPC.
+            site, console = HTTPSite(None, self._wall_s), None  # The client URLs then serve only gRPC.
         self._serve("clients", config.listen_client_urls, methods, site, observer, console)
         self.serve_monitoring(monitoring, observer)
 
-    def serve_monitoring(self, site: HTTPSite, observer: CallObserver) -> None:
+    def serve_monitoring(self, endpoints: PlainEndpoints, observer: CallObserver) -> None:
         """Like :meth:`serve`, but only for the metrics URLs. If they cannot be opened, the next call tries again."""
         if not self._config.listen_metrics_urls:
             return
+        site = HTTPSite(endpoints, self._wall_s)
         try:
             self._serve("metrics", self._config.listen_metrics_urls, MethodTable(()), site, observer)
         except CannotListenError:
@@ -162,6 +176,10 @@ class ClientPorts:
         """Close the ports; see :meth:`HTTPPort.stop`. May be called twice."""
         return gatherResults([*self._failed, *(port.stop() for port in self._ports.values())])
 
+    def _gateway(self, methods: MethodTable, observer: CallObserver) -> JSONGateway:
+        slicer = Slicer(self._reactor, contention=self._write_batch.slicer.contention)
+        return JSONGateway(methods, self._reactor, self._max_message_bytes, log_failure, observer, slicer)
+
     def _serve(
         self,
         purpose: str,
@@ -171,7 +189,7 @@ class ClientPorts:
         observer: CallObserver,
         console: Site | None = None,
     ) -> None:
-        nothing = HTTPSite(None, self.wall_s)
+        nothing = HTTPSite(None, self._wall_s)
         redeem = methods.by_path.get(REDEEM.path)
         for_invited = refused_methods(OnlyInvitedError())
         if redeem is not None:

@@ -13,7 +13,6 @@ from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 from twisted.logger import Logger
 
-from twistedkv.api.http.site import HTTPSite
 from twistedkv.api.standby import RepairEndpoints
 from twistedkv.app.hints import explain_port
 from twistedkv.app.member.ports import ClientPorts
@@ -50,6 +49,6 @@ class ProbesService(Service):
             return
         self._has_tried = True
         try:
-            self._ports.serve_monitoring(HTTPSite(RepairEndpoints(), self._ports.wall_s), self._observer)
+            self._ports.serve_monitoring(RepairEndpoints(), self._observer)
         except CannotListenError as error:
             _log.warn("healing: cannot answer probes: {reason}", reason=explain_port(error))

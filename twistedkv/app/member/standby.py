@@ -17,9 +17,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from twistedkv.api.http.site import HTTPSite
-from twistedkv.api.rest.origins import AllowedOrigins
-from twistedkv.api.rest.site import NoHandlers, RestSite
+from twistedkv.api.rest.site import NoHandlers
 from twistedkv.api.standby import StandbyEndpoints, refused_methods
 from twistedkv.app.data.preloader import KeyPreloader
 from twistedkv.app.data.urls import without_password
@@ -128,11 +126,9 @@ class StandbyService(Service):
         self._authority_checks.startService()
         self.preloader = KeyPreloader(self._replica, StorageWorker(self._reactor, "preloader"), self._reactor)
         self.preloader.start()
-        config, ports, methods, metrics = self._config, self._ports, refused_methods(), self._metrics
+        ports, methods, metrics = self._ports, refused_methods(), self._metrics
         endpoints = StandbyEndpoints(lambda: self._standby.reason, metrics.exposition)
-        rest = RestSite(AllowedOrigins(config.cors), NoHandlers(NotServingError())) if config.enable_http_api else None
-        site = HTTPSite(endpoints, ports.wall_s, ports.gateway(methods, metrics), rest=rest)
-        ports.serve(methods, site, site, metrics)
+        ports.serve(methods, metrics, endpoints=endpoints, monitoring=endpoints, rest=NoHandlers(NotServingError()))
         self._on_waiting()
 
 

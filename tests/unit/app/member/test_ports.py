@@ -17,13 +17,15 @@ from tests.support.protocols.fakes import Recorder, Wire, slicer_on
 from tests.support.protocols.grpcpeers import Counts, framed
 from tests.support.protocols.httpfakes import parse, request
 from tests.support.security.pki import issue_user_certificate, renew_certificates, with_own_certificates
-from twistedkv.api.http.site import HTTPSite
+from twistedkv.api.rest.site import NoHandlers
+from twistedkv.api.standby import RepairEndpoints
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.records import id_of
 from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles, read_certificate
 from twistedkv.app.pki.files.options import tls_for_clients, tls_for_peers
 from twistedkv.config.load import load_config
+from twistedkv.errors import NotServingError
 from twistedkv.pb import methods
 from twistedkv.protocols.rpc import Call, MethodTable, ServerMethod
 from twistedkv.protocols.sockets.writebatch import WriteBatch
@@ -62,8 +64,8 @@ class CertificateTests(SynchronousTestCase):
             on_client=self.seen.append,
         )
         table = MethodTable(ServerMethod(each, handle) for each in METHODS)
-        site = HTTPSite(None, float, ports.gateway(table, Counts()))
-        ports.serve(table, site, site, Counts())
+        endpoints = RepairEndpoints()
+        ports.serve(table, Counts(), endpoints=endpoints, monitoring=endpoints, rest=NoHandlers(NotServingError()))
         return ports
 
     def send(self, pair: KeyPairFiles | None, data: bytes, alpn: str = "http/1.1") -> tuple[Recorder, Wire]:

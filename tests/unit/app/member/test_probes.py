@@ -7,7 +7,7 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.protocols.grpcpeers import Counts
-from twistedkv.api.http.site import HTTPSite
+from twistedkv.api.standby import RepairEndpoints
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.member.probes import ProbesService
 from twistedkv.app.pki.files.options import tls_for_clients
@@ -48,5 +48,5 @@ class ProbesTests(SynchronousTestCase):
         self.repair.suspect("damage")
         self.probes.open_if_repairing()
         patch.restore()
-        self.ports.serve_monitoring(HTTPSite(None, float), Counts())
+        self.ports.serve_monitoring(RepairEndpoints(), Counts())
         self.assertEqual(self.opened(), [2381])

@@ -1,0 +1,20 @@
+"""The options of the client port. tests/postgresql/test_http_api.py has the same test for a standby."""
+
+from __future__ import annotations
+
+from tests.support.load.crash import FAST_ELECTION
+from tests.support.servers.portoptions import PortOptionsCase
+from tests.support.servers.processes import TwistedkvProcess
+
+
+class PortOptionsTests(PortOptionsCase):
+    def test_options_apply_with_and_without_a_quorum(self) -> None:
+        cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=FAST_ELECTION, secure=False)
+        member = cluster.members[0]
+        self.set_options(member)
+        cluster.start()
+        self.assert_options_apply(member)
+        member.stop()
+        cluster.kill_all()
+        member.spawn()
+        self.assert_options_apply(member)
