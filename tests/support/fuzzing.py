@@ -29,7 +29,9 @@ from twistedkv.client.discovery.instances import Instance
 from twistedkv.config.invitations import InvitationToken
 from twistedkv.config.urls import MemberURL
 from twistedkv.files.environment import parse_environment
+from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.gocompat.jsonparse import JSONError
+from twistedkv.gocompat.sizes import parse_bytes
 from twistedkv.keyspace.records import RecordError, read_records
 from twistedkv.keyspace.timeparse import parse_time, time_text
 from twistedkv.pb import rpc_pb2 as pb
@@ -340,6 +342,17 @@ def _read_time(data: bytes) -> None:
         raise AssertionError(f"{data!r} means {time}")
 
 
+def _read_units(data: bytes) -> None:
+    """A size or a duration that is accepted is not negative."""
+    for parse in (parse_bytes, parse_duration_s):
+        try:
+            amount = parse(data.decode("utf-8", "surrogateescape"))
+        except ValueError:
+            continue
+        if amount < 0:
+            raise AssertionError(f"{data!r} means {amount}")
+
+
 def _token_seeds() -> list[bytes]:
     invitation = Invitation(name="b", is_member=True, endpoints=["https://a:1"], pins=[bytes(32)], secret=bytes(32))
     text = InvitationToken(invitation).text.removeprefix("tkv1")
@@ -437,6 +450,7 @@ TARGETS: Final[dict[str, FuzzTarget]] = {
     "snapshot": FuzzTarget(lambda: [written(buckets())], _read_snapshot),
     "import": FuzzTarget(_import_seeds, _read_import),
     "times": FuzzTarget(_time_seeds, _read_time),
+    "units": FuzzTarget(lambda: [b"1,536.5 MiB", b"+1_000kB", b"1h30m.5s", b"2 weeks 1 day"], _read_units),
     "tokens": FuzzTarget(_token_seeds, _read_token),
     "environment": FuzzTarget(lambda: [b"# a\nA=b \\\n c\r\n; d\nB = '$e'\nC=\"\\$f\"\nD=\n"], _read_environment),
     "instances": FuzzTarget(_instance_seeds, _read_instance),

@@ -47,7 +47,7 @@ _COMPACTION_MODE = types.choice({mode.value: mode for mode in CompactionMode})
 _CLUSTER_STATE = types.choice({state.value: state for state in ClusterState})
 _MAX_UINT = 2**64 - 1
 _ENTRIES = types.integer("N", "entries", 0, _MAX_UINT)
-_MILLISECONDS = types.integer("MS", "milliseconds", 1, MAX_ELECTION_TIMEOUT_MS)
+_MILLISECONDS = types.milliseconds(MAX_ELECTION_TIMEOUT_MS)
 _TLS_VERSION = types.choice({"TLS1.2": TLSVersion.TLSv1_2, "TLS1.3": TLSVersion.TLSv1_3})
 _LOG_LEVEL = types.choice(
     {

@@ -75,9 +75,11 @@ def gather(
         read_file: returns the values in the configuration file of that name, by any name of the option.
 
     Raises:
-        ConfigError: an option is set by two of its names in one source, or by ``read_file``.
+        ConfigError: a flag is unknown, an option is set by two of its names in one source, or ``read_file`` fails.
     """
     names = _by_name(options)
+    for flag in flags:
+        _check_known(names, flag, "--")
     layers = [{flag: RawSetting(text, f"--{flag}") for flag, text in flags.items()}]
     # A file of variables may begin with a byte order mark, which is then a part of the first name.
     environment = {name.removeprefix("\ufeff"): text for name, text in environment.items()}
@@ -120,8 +122,7 @@ def parse_flags(options: Options, arguments: Sequence[str]) -> dict[str, str]:
             raise ConfigError(f"unexpected argument {argument!r}: expected an option, such as --name=a")
         dashes = 2 if argument.startswith("--") else 1
         flag, equals, text = argument[dashes:].partition("=")
-        if flag not in names and flag not in FILE_FLAGS:
-            raise ConfigError(f"unknown option {argument[: dashes + len(flag)]}{nearest(names, flag.lower(), '--')}")
+        _check_known(names, flag, argument[:dashes])
         if not equals:
             if flag in names and names[flag].kind is BOOL:
                 text = "true"
@@ -133,6 +134,11 @@ def parse_flags(options: Options, arguments: Sequence[str]) -> dict[str, str]:
                 text = value
         flags[flag] = text
     return flags
+
+
+def _check_known(names: Options, flag: str, dashes: str) -> None:
+    if flag not in names and flag not in FILE_FLAGS:
+        raise ConfigError(f"unknown option {dashes}{flag}{nearest(names, flag.lower(), '--')}")
 
 
 def _by_name(options: Options) -> dict[str, Option]:

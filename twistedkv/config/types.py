@@ -1,8 +1,7 @@
 """Types of option values: each parses a string and says what it expects.
 
-Flags, environment and configuration file all deliver strings, so one parser per type is enough. Durations
-(``time.ParseDuration``) and booleans (``strconv.ParseBool``) are read as Go reads them, so that etcd's settings can be
-reused.
+Flags, environment and configuration file all deliver strings, so one parser per type is enough. Numbers, durations
+and booleans that Go accepts mean the same as in Go, so that etcd's settings can be reused.
 """
 
 from __future__ import annotations
@@ -23,16 +22,15 @@ from twistedkv.config.urls import (
     parse_origins,
     parse_urls,
 )
-from twistedkv.gocompat.durations import parse_duration_s, parse_whole_seconds
+from twistedkv.gocompat.durations import DURATION_UNITS_S, parse_duration_s, parse_whole_seconds
 from twistedkv.gocompat.forms import parse_bool
+from twistedkv.gocompat.sizes import parse_bytes
 
 T = TypeVar("T")
 
 _INTEGER = re.compile(r"[+-]?([0-9](_?[0-9])*|0[xX](_?[0-9a-fA-F])+|0[oO](_?[0-7])+|0[bB](_?[01])+)")
 # Matches a leading zero, which means octal in Go but is an error in Python.
 _OCTAL = re.compile(r"^([+-]?)0(?=[0-9_])")
-_SIZE = re.compile(r"([0-9]{1,20})\s*(B|KiB|MiB|GiB|TiB)")
-_SIZE_UNIT = {"B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
 
 _CIPHERS = {
     f"TLS_{go}_WITH_{cipher}": openssl + short
@@ -77,11 +75,17 @@ class RetentionPolicy(NamedTuple):
 
 def parse_backup_keep(text: str) -> RetentionPolicy:
     """Parse a list such as ``24`` or ``12,48h,7d,4w``."""
-    found = [re.fullmatch(r"0*([1-9][0-9]{0,6})([hdw]?)", part.strip()) for part in text.split(",")]
-    counts = {match[2]: int(match[1]) for match in found if match}
-    if len(counts) != len(found):
-        raise ValueError
-    return RetentionPolicy(counts.get("", 1), *(counts.get(unit, 0) for unit in "hdw"))
+    periods_s = [DURATION_UNITS_S[unit] for unit in "hdw"]
+    counts: dict[float | None, int] = {}  # By the period in seconds; 0 for the newest backups.
+    for part in text.lower().split(","):
+        match = re.fullmatch(r"0*([1-9][0-9]{0,6}) ?([a-z]*)", part.strip())
+        if match is None:
+            raise ValueError
+        period_s = DURATION_UNITS_S.get(match[2]) if match[2] else 0
+        if period_s in counts or period_s not in (0, *periods_s):
+            raise ValueError
+        counts[period_s] = int(match[1])
+    return RetentionPolicy(counts.get(0, 1), *(counts.get(period_s, 0) for period_s in periods_s))
 
 
 class LogRotation(NamedTuple):
@@ -103,9 +107,8 @@ def parse_rotation(text: str) -> LogRotation:
 
 
 def parse_size(text: str) -> int:
-    """Parse a number of bytes: plain, or with the unit B, KiB, MiB, GiB or TiB."""
-    match = _SIZE.fullmatch(text)
-    value = parse_integer(text) if match is None else int(match[1]) * _SIZE_UNIT[match[2]]
+    """Parse a number of bytes: an integer as Go reads it, or a size with a unit."""
+    value = parse_integer(text) if _INTEGER.fullmatch(text) else parse_bytes(text)
     if value < 0:
         raise ValueError
     return value
@@ -202,6 +205,18 @@ def integer(metavar: str, unit: str, minimum: int, maximum: int) -> ValueType[in
         return value
 
     return ValueType(metavar, f"a whole number of {unit} from {minimum} to {maximum}", parse)
+
+
+def milliseconds(maximum: int) -> ValueType[int]:
+    """A number of milliseconds from 1 to ``maximum``, which can also be written as a duration."""
+
+    def parse(text: str) -> int:
+        value = parse_integer(text) if _INTEGER.fullmatch(text) else round(parse_duration_s(text) * 1000, 6)
+        if not 1 <= value <= maximum or value % 1:
+            raise ValueError
+        return int(value)
+
+    return ValueType("MS", f"a whole number of milliseconds from 1 to {maximum}", parse)
 
 
 def choice(values: Mapping[str, T], *, any_case: bool = False) -> ValueType[T]:

@@ -1,30 +1,56 @@
-"""Durations as Go reads and prints them. Unlike Go, the parser also accepts days, which have 24 hours."""
+"""Durations as Go reads and prints them, with the additional units that all of our options accept."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
 _NS_PER_S: Final = 1_000_000_000
 _SMALL_UNITS: Final = ((1_000_000, "ms"), (1_000, "µs"), (1, "ns"))
-_UNITS_S: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600, "d": 86_400}
-_PART: Final = re.compile(rf"([0-9]+\.?[0-9]*|\.[0-9]+)({'|'.join(_UNITS_S)})")
+_PART: Final = re.compile(r"([0-9]+(?:\.[0-9]*)?|\.[0-9]+) ?([^0-9. ]+) ?")
+_WIRE_SYNTAX: Final = re.compile(r"0|([0-9.]+([nuµμm]?s|[mhd]))+")
+
+DURATION_UNITS_S: Final[Mapping[str, float]] = {
+    "ns": 1e-9,
+    **dict.fromkeys(("us", "µs", "μs"), 1e-6),
+    "ms": 1e-3,
+    **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), 1),
+    **dict.fromkeys(("m", "min", "mins", "minute", "minutes"), 60),
+    **dict.fromkeys(("h", "hr", "hrs", "hour", "hours"), 3600),
+    **dict.fromkeys(("d", "day", "days"), 86_400),
+    **dict.fromkeys(("w", "week", "weeks"), 7 * 86_400),
+}
 
 
 def parse_duration_s(text: str) -> float:
-    """Parse a duration like Go's ``time.ParseDuration``, but without a sign: ``1h30m``, ``1.5s``, ``7d``, ``0``.
+    """Parse a duration without a sign: ``1h30m``, ``1.5s`` and ``0`` as in Go, and also ``4w`` or ``2 days``.
+
+    Units can be in either case, except for ``M``: it often means months, and must not be taken for minutes.
 
     Raises:
         ValueError: ``text`` is not a duration.
     """
     if text == "0":
         return 0.0
-    parts = list(_PART.finditer(text))
-    if not parts or "".join(part[0] for part in parts) != text:
+    parts_s, at = [], 0
+    while part := _PART.match(text, at):
+        number, unit = part.groups()
+        if unit == "M" or unit.lower() not in DURATION_UNITS_S:
+            raise ValueError
+        parts_s.append(float(number) * DURATION_UNITS_S[unit.lower()])
+        at = part.end()
+    if not parts_s or at < len(text):
         raise ValueError
-    return sum(float(part[1]) * _UNITS_S[part[2]] for part in parts)
+    return sum(parts_s)
+
+
+def parse_wire_duration_s(text: str) -> float:
+    """Like :func:`parse_duration_s`, for Consul's API: it accepts only Go's ``time.ParseDuration``, and ``d``."""
+    if not _WIRE_SYNTAX.fullmatch(text):
+        raise ValueError
+    return parse_duration_s(text)
 
 
 def parse_whole_seconds(text: str, parse_number: Callable[[str], int] = int) -> int:

@@ -16,13 +16,12 @@ import re
 from datetime import UTC, datetime, timedelta, timezone
 from typing import Final
 
+from twistedkv.gocompat.durations import DURATION_UNITS_S
+
 TIME_EXAMPLES: Final = '"1 hour ago", 90m, 14:00, yesterday or 2026-12-17T14:00'
 
-_UNITS_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}  # The units, by their first letter.
-_STEP: Final = re.compile(
-    r"(\d{1,9}(?:\.\d{1,9})?|an?) ?(s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|weeks?)(?![a-z]) ?",
-    re.ASCII,
-)
+_NUMBER: Final = r"\d{1,9}|\d{0,9}\.\d{1,9}|an?"
+_STEP: Final = re.compile(rf"({_NUMBER}) ?({'|'.join(DURATION_UNITS_S)})(?![a-z]) ?", re.ASCII)
 _DATE_AND_CLOCK: Final = re.compile(
     r"""(?:(?P<day>today|yesterday|\d{4}-\d\d?-\d\d?) (?:[t\ ](?=\d)|$))?
     (?:(?P<hour>\d\d?):(?P<minute>\d\d)(?::(?P<second>\d\d)(?:[.,]\d{1,9})?)?
@@ -74,7 +73,7 @@ def _parse_duration(words: str, now: datetime) -> datetime | None:
     at = 0
     while step := _STEP.match(words, at):
         number, unit = step.groups()
-        seconds += (1 if number.startswith("a") else float(number)) * _UNITS_S[unit[0]]
+        seconds += (1 if number.startswith("a") else float(number)) * DURATION_UNITS_S[unit]
         at = step.end()
     return now - timedelta(seconds=seconds) if at and words[at:] in ("", "ago") else None
 

@@ -65,6 +65,10 @@ class DefaultTests(_Case):
         used |= set(re.findall(r"self\.(\w+)", (package / "config" / "options.py").read_text()))  # by its properties
         self.assertEqual(OPTION_OF_FIELD.keys() - used, set())
 
+    def test_unknown_flag_is_refused(self) -> None:
+        """A field's name in place of the flag's is an error that suggests the flag."""
+        self.assertIn("--backup-every?", self.refusal(backup_every_s="1d"))
+
     def test_listens_as_advertised(self) -> None:
         """If only the advertised URLs are set, the member listens with their schemes; its address stays loopback."""
         for advertised, listened in (
@@ -157,16 +161,19 @@ class RefusalTests(_Case):
             ("experimental-snapshot-catchup-entries", "-1"),
             ("heartbeat-interval", "0x"),
             ("heartbeat-interval", "100__0"),
-            ("quota-backend-bytes", "8GB"),
+            ("quota-backend-bytes", "8XB"),
             ("quota-backend-bytes", "-8GiB"),
             ("quota-backend-bytes", str(2**63)),
             ("strict-reconfig-check", "no"),
             ("initial-cluster", "default=https://127.0.0.1:2380,b=https://127.0.0.1:2380"),
             ("auto-compaction-mode", "hourly"),
             ("heartbeat-interval", "0"),
+            ("heartbeat-interval", "1.5ms"),
+            ("election-timeout", "1m"),
+            ("backup-keep", "4w,2weeks"),
             ("election-timeout", "50001"),
             ("max-request-bytes", "-1"),
-            ("max-request-bytes", "1 MB"),
+            ("max-request-bytes", "1,5MB"),
             ("auto-compaction-retention", "1h30"),
             ("auto-compaction-retention", "-1"),
             ("grpc-keepalive-min-time", "5"),
@@ -313,7 +320,7 @@ class ValueTests(_Case):
     def test_sizes(self) -> None:
         """Sizes are in bytes unless they have a unit."""
         self.assertEqual([parse_size(text) for text in ("0", "10B", "2KiB", "512MiB")], [0, 10, 2048, 512 << 20])
-        for text in ("", "1K", "1MB", "-1", "1.5MiB", "٣"):
+        for text in ("", "1X", "MB", "-1", "1.5", "08", "٣"):
             self.assertRaises(ValueError, parse_size, text)
 
     @given(st.ip_addresses(), st.integers(0, 65535), st.sampled_from(["http", "https"]))

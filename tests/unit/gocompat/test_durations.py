@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.gocompat.durations import duration_text, parse_duration_s, parse_whole_seconds
+from twistedkv.gocompat.durations import duration_text, parse_duration_s, parse_whole_seconds, parse_wire_duration_s
 
 
 class ParseDurationTests(SynchronousTestCase):
@@ -22,8 +22,15 @@ class ParseDurationTests(SynchronousTestCase):
             ("10μs", 1e-5),
         ):
             self.assertAlmostEqual(parse_duration_s(text), seconds)
-        for text in ("", "5", "s", "1h 5m", "1y", "-1s", "1s2", "٣s"):
+        for text in ("", "5", "s", "1M", "1 month", "1 5m", "1y", "-1s", "1s2", "٣s"):
             self.assertRaises(ValueError, parse_duration_s, text)
+
+    def test_wire_format_has_no_weeks_words_or_spaces(self) -> None:
+        self.assertEqual(
+            [parse_wire_duration_s(text) for text in ("0", "1m.5s", "500ms", "1d")], [0, 60.5, 0.5, 86_400]
+        )
+        for text in ("", "5", "1w", "1h 5m", "5min", "5S", "1..5s"):
+            self.assertRaises(ValueError, parse_wire_duration_s, text)
 
     def test_whole_seconds(self) -> None:
         self.assertEqual([parse_whole_seconds(text) for text in ("90", "1m30s", "0.7d", "0")], [90, 90, 60_480, 0])

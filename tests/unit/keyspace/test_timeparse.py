@@ -77,7 +77,7 @@ class TimeTests(SynchronousTestCase):
     def test_nonsense(self) -> None:
         """What is not a time is refused with examples."""
         for text in (
-            *("", "ago", "a", "5", "5 ago", "1 month ago", "hour", "90mago", "90ms", "-5m", "1h x"),
+            *("", "ago", "a", "5", "5 ago", "1 month ago", "hour", "90mago", "90mo", "-5m", "1h x"),
             *("2026", "2026-02-30", "2026-12-17T", "2026-12-17T14", "17.12.2026", "0000-01-01", "0001-01-01"),
             *("25:00", "14:60", "14:00:61", "14:00+99:99", "1400", "tomorrow", "today14:00", "١٤:00", "14:00\0"),
             *("999999999 weeks ago", "9" * 400 + "s"),

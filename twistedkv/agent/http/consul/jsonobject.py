@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 import orjson
 
-from twistedkv.gocompat.durations import parse_duration_s
+from twistedkv.gocompat.durations import parse_wire_duration_s
 
 T = TypeVar("T")
 
@@ -59,7 +59,7 @@ class JSONObject:
         if type(value) in (int, float) and value >= 0:
             return float(value / 1e9)
         try:
-            return parse_duration_s(self.text(name) or "0")
+            return parse_wire_duration_s(self.text(name) or "0")
         except ValueError:
             raise ValueError(f"{name} must be a duration with a unit, such as 10s") from None
 

@@ -13,7 +13,7 @@ from typing import Final
 from urllib.parse import parse_qs
 
 from twistedkv.agent.http.blocking import MAX_WAIT_S
-from twistedkv.gocompat.durations import parse_duration_s
+from twistedkv.gocompat.durations import parse_wire_duration_s
 
 DEFAULT_WAIT_S: Final = 300.0  # Consul has the same default.
 NO_SESSIONS: Final = "there are no sessions, so use `tkv lock`, `tkv elect`, or the leases and locks of an etcd client"
@@ -134,7 +134,7 @@ def _number(parameters: _Parameters, name: str) -> int:
 
 def _duration_s(parameters: _Parameters, name: str) -> float:
     try:
-        return parse_duration_s(_first(parameters, name) or "0")
+        return parse_wire_duration_s(_first(parameters, name) or "0")
     except ValueError:
         raise ConsulRequestError(f"Invalid value for ?{name}: use a duration such as 30s") from None
 
