@@ -71,6 +71,10 @@ def hint(text: str, settings: GlobalSettings, action: str = "") -> str:
         if denied:
             return denied + keys
         return f"{keys}; managing users, quotas, members and backups requires the role root"
+    if "trying to send message larger than max" in text:
+        return "the request was not sent; raise tkv's --max-request-bytes"
+    if "received message larger than max" in text and f" vs. {settings.max_recv_bytes})" in text:
+        return "the server has carried out the request, but its response exceeds --max-recv-bytes"
     if NoSpaceError.text in text:
         return "`tkv doctor` explains how to free space in the database or on its disk"
     if TooManyLearnersError.text in text:

@@ -15,6 +15,7 @@ from click.shell_completion import CompletionItem
 from twistedkv.client.config.options import PREFIXES, ConnectionOptions
 from twistedkv.files.home import expand_home
 from twistedkv.gocompat.durations import duration_text, parse_duration_s, parse_whole_seconds
+from twistedkv.gocompat.sizes import parse_bytes
 
 if TYPE_CHECKING:
     _Seconds = click.ParamType[float]
@@ -46,7 +47,7 @@ class GlobalSettings(ConnectionOptions):
 
 
 class Duration(_Seconds):
-    """A duration as Go writes it, such as ``1m30s``; the value is in seconds."""
+    """A duration such as ``1m30s``; the value is in seconds."""
 
     name = "duration"
 
@@ -69,6 +70,27 @@ class WholeSeconds(_Whole):
             return parse_whole_seconds(str(value))
         except ValueError:
             self.fail(f"{value!r} is not a whole number of seconds, or a duration such as 5m", param, ctx)
+
+
+class ByteCount(_Whole):
+    """A number of bytes, with or without a unit.
+
+    Args:
+        allows_negative: whether a negative number counts as 0, as it does for etcdctl's limits.
+    """
+
+    name = "size"
+
+    def __init__(self, *, allows_negative: bool = False) -> None:
+        self._allows_negative = allows_negative
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        if self._allows_negative and re.fullmatch("-[0-9]+", str(value)):
+            return 0
+        try:
+            return parse_bytes(str(value))
+        except ValueError as error:
+            self.fail(f"{value!r} is not a size such as 4096 or 2MiB: {error}", param, ctx)
 
 
 class UserPath(click.Path):
@@ -156,6 +178,10 @@ def _duration(name: str, text: str) -> GlobalOption:
     return GlobalOption(name, type=Duration(), help=text)
 
 
+def _limit(name: str, text: str) -> GlobalOption:
+    return GlobalOption(name, type=ByteCount(allows_negative=True), help=text)
+
+
 GLOBAL_OPTIONS: Final = (
     GlobalOption("--profile", metavar="NAME", help="Connection saved by `login`."),
     GlobalOption("--endpoints", type=CommaSeparated(), help="Server addresses, separated by commas."),
@@ -179,8 +205,8 @@ GLOBAL_OPTIONS: Final = (
     _duration("--command-timeout", "Timeout for short-running commands.  [default: 5s]"),
     _duration("--keepalive-time", "Interval between keepalive pings."),
     _duration("--keepalive-timeout", "Timeout for the response to a keepalive ping."),
-    GlobalOption("--max-request-bytes", type=int, help="Maximum request size; 0 means 2 MiB."),
-    GlobalOption("--max-recv-bytes", type=int, help="Maximum response size; 0 means 2 GiB."),
+    _limit("--max-request-bytes", "Maximum size of a gRPC request; 0 leaves the limit to the server."),
+    _limit("--max-recv-bytes", "Maximum size of a gRPC response; 0 means 2 GiB."),
     GlobalOption(
         "-w",
         "--write-out",

@@ -24,6 +24,7 @@ from twistedkv.client.transport.retry import SERVER_FAILED, has_done_nothing
 from twistedkv.errors import Code, KVError, RateLimitedError
 from twistedkv.pb.methods import MEMBER_LIST, Method, Q, R
 from twistedkv.pb.rpc_pb2 import MemberListRequest
+from twistedkv.protocols.grpc.client import DEFAULT_LIMITS, MessageLimits
 
 if TYPE_CHECKING:
     from twisted.logger import LogEvent
@@ -66,12 +67,14 @@ def ask_first_server(method: Method[Q, R], request: Q) -> R | None:
     if target.user or is_check_due(target.tls):  # Only a channel can log a user in, or renew the certificate.
         return None
     try:
-        return _ask_directly(target, method, request, settings.command_timeout)
+        return _ask_directly(target, method, request, settings.command_timeout, _limits(settings))
     except KeyboardInterrupt:
         raise SignalError(signal.SIGINT) from None
 
 
-def _ask_directly(target: CommandTarget, method: Method[Q, R], request: Q, timeout_s: float) -> R | None:
+def _ask_directly(
+    target: CommandTarget, method: Method[Q, R], request: Q, timeout_s: float, limits: MessageLimits
+) -> R | None:
     from twistedkv.cli.connections.oneshot import BlockingConnection
     from twistedkv.protocols.tls.contexts import CertificateError, client_context
 
@@ -85,7 +88,7 @@ def _ask_directly(target: CommandTarget, method: Method[Q, R], request: Q, timeo
         try:
             if not _sync_members(connection, target, endpoint):
                 return None
-            return connection.unary(method, request, timeout_s, target.metadata)
+            return connection.unary(method, request, timeout_s, target.metadata, limits)
         except RateLimitedError:
             return None  # A channel waits and repeats the call.
         except KVError as error:
@@ -183,6 +186,15 @@ def open_channel(settings: GlobalSettings, reactor: Reactor, wait_for_ready: boo
         find_certificates=partial(own_certificates_now, settings) if lacks_certificates(settings) else None,
         setting_names=SettingNames("--cacert", "--cert and --key"),
         members=target.members,
+        limits=_limits(settings),
+    )
+
+
+def _limits(settings: GlobalSettings) -> MessageLimits:
+    """Unlike etcdctl, do not limit requests to 2 MiB by default, because the server may accept more."""
+    return MessageLimits(
+        request_bytes=settings.max_request_bytes or DEFAULT_LIMITS.request_bytes,
+        response_bytes=settings.max_recv_bytes or DEFAULT_LIMITS.response_bytes,
     )
 
 

@@ -92,7 +92,7 @@ async def differences(
 async def read_keys(channel: Channel, keys: Iterable[bytes], revision: int = 0) -> dict[bytes, KeyValue]:
     """Read the given keys that exist at a revision; 0 is the latest."""
     found: dict[bytes, KeyValue] = {}
-    for batch in split_into_txns(keys, len, MAX_TXN_OPS):
+    for batch in split_into_txns(keys, len, MAX_TXN_OPS, channel.limits.request_bytes):
         reads = [pb.RequestOp(request_range=pb.RangeRequest(key=key, revision=revision)) for key in batch]
         response = await channel.unary(REPEATABLE_TXN, pb.TxnRequest(success=reads))
         found |= {pair.key: pair for part in response.responses for pair in part.response_range.kvs}

@@ -34,7 +34,7 @@ from twistedkv.cli.memberoptions import (
     member_settings,
     show_taken_settings,
 )
-from twistedkv.cli.options import ANY_PATH, Duration, UserPath
+from twistedkv.cli.options import ANY_PATH, ByteCount, Duration, UserPath
 from twistedkv.cli.output import UnquotedText, show, write_lines
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.signals import unwinding_on_signals
@@ -313,7 +313,11 @@ def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) 
 @_skip_hash_check_option
 @click.option("--bump-revision", metavar="N", type=click.IntRange(0), default=0, help="Increase the revision by N.")
 @click.option("--mark-compacted", is_flag=True, help="Mark old revisions as compacted. Required by --bump-revision.")
-@click.option("--initial-memory-map-size", metavar="N", type=int, help="Ignored; the database is not memory-mapped.")
+@click.option(
+    "--initial-memory-map-size",
+    type=ByteCount(allows_negative=True),
+    help="Ignored; the database is not memory-mapped.",
+)
 @ignored_timeout_option
 @key_options
 @member_options(*KEY_OPTIONS, *STORAGE_OPTIONS, *_MEMBER_OPTIONS)

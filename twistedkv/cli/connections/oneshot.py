@@ -14,7 +14,7 @@ from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.refusals import with_denied_keys
 from twistedkv.errors import Code, RPCError, error_of
 from twistedkv.pb.methods import Method, Q, R
-from twistedkv.protocols.grpc.client import GrpcClientConnection, Metadata
+from twistedkv.protocols.grpc.client import DEFAULT_LIMITS, GrpcClientConnection, MessageLimits, Metadata
 
 _READ_BYTES = 65536
 
@@ -77,7 +77,14 @@ class BlockingConnection:
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         self._socket.close()
 
-    def unary(self, method: Method[Q, R], request: Q, timeout_s: float, metadata: Metadata = ()) -> R:
+    def unary(
+        self,
+        method: Method[Q, R],
+        request: Q,
+        timeout_s: float,
+        metadata: Metadata = (),
+        limits: MessageLimits = DEFAULT_LIMITS,
+    ) -> R:
         """Make a call and return the response.
 
         Raises:
@@ -87,7 +94,7 @@ class BlockingConnection:
         replies: list[tuple[int, str, bytes]] = []
         deadline_s = time.monotonic() + timeout_s
         message = request.SerializeToString()
-        self._grpc.call(method.path, message, lambda *reply: replies.append(reply), metadata, timeout_s)
+        self._grpc.call(method.path, message, lambda *reply: replies.append(reply), metadata, timeout_s, limits)
         while not replies:
             try:
                 self._exchange(max(deadline_s - time.monotonic(), 1e-3))

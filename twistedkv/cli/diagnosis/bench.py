@@ -23,7 +23,7 @@ from twistedkv.cli.diagnosis.load import (
     temporary_keys,
 )
 from twistedkv.cli.failures import CommandError, ExitStatus
-from twistedkv.cli.options import Duration
+from twistedkv.cli.options import ByteCount, Duration
 from twistedkv.cli.output import quoted, show, write_lines
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import is_rich, live, progress, styled
@@ -50,7 +50,7 @@ _MIB: Final = 1 << 20
 @click.option("--duration", "duration_s", type=Duration(), default="10s", show_default=True, help="Load duration.")
 @click.option("--clients", type=click.IntRange(min=1), default=50, show_default=True, help="Number of connections.")
 @click.option("--rate", type=click.FloatRange(min=1), default=math.inf, help="Requests per second. [default: no limit]")
-@click.option("--value-size", type=click.IntRange(min=0), default=256, show_default=True, help="Bytes per value.")
+@click.option("--value-size", type=ByteCount(), default=256, show_default=True, help="Bytes per value.")
 @click.option("--prefix", default="/twistedkvctl-bench/", show_default=True, help="Prefix of the temporary keys.")
 def bench(operation: str, duration_s: float, clients: int, rate: float, value_size: int, prefix: str) -> ExitStatus:
     """Measure throughput and latency.

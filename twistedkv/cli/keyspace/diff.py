@@ -96,8 +96,14 @@ def diff(left: str, right: str | None, left_point: str, right_point: str, other:
 def _settings_of(other: str, settings: GlobalSettings) -> GlobalSettings:
     """The settings for the other cluster. For a URL, keep certificates and user."""
     if "://" not in other:
-        return replace(
-            GlobalSettings(profile=other), command_timeout=settings.command_timeout, dial_timeout=settings.dial_timeout
+        return GlobalSettings(
+            profile=other,
+            command_timeout=settings.command_timeout,
+            dial_timeout=settings.dial_timeout,
+            keepalive_time=settings.keepalive_time,
+            keepalive_timeout=settings.keepalive_timeout,
+            max_request_bytes=settings.max_request_bytes,
+            max_recv_bytes=settings.max_recv_bytes,
         )
     return replace(settings, endpoints=(other,), given=settings.given | {"endpoints"}, is_complete=False)
 

@@ -133,7 +133,8 @@ class _PrefixCopier:
 
     async def _write(self, changes: Sequence[pb.RequestOp]) -> None:
         """Write to the destination. While none of its servers can be reached, try again."""
-        for group in split_into_txns(changes, pb.RequestOp.ByteSize, self.max_txn_ops):
+        max_bytes = self.destination.limits.request_bytes
+        for group in split_into_txns(changes, pb.RequestOp.ByteSize, self.max_txn_ops, max_bytes):
             is_reported = False
             while True:
                 try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from math import inf
 from typing import Final, Protocol, TypeVar
 
 from twistedkv.pb.keys import as_bytes
@@ -12,6 +13,7 @@ from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeR
 T = TypeVar("T")
 
 _MAX_TXN_BYTES: Final = 1 << 20  # Servers accept 1.5 MiB by default.
+_OPERATION_BYTES: Final = 24  # The most that an operation adds to its key or its change: tags, lengths and a revision.
 _FIELDS: Final = {
     Compare.VALUE: "value",
     Compare.VERSION: "version",
@@ -146,13 +148,17 @@ class Outcome:
         return self.succeeded
 
 
-def split_into_txns(changes: Iterable[T], size_of: Callable[[T], int], max_changes: int) -> Iterator[list[T]]:
+def split_into_txns(
+    changes: Iterable[T], size_of: Callable[[T], int], max_changes: int, max_request_bytes: float = inf
+) -> Iterator[list[T]]:
     """Group changes so that each group fits into one transaction. ``size_of`` returns their sizes in bytes."""
     group: list[T] = []
     group_bytes = 0
     for change in changes:
         change_bytes = size_of(change)
-        if group and (len(group) == max_changes or group_bytes + change_bytes > _MAX_TXN_BYTES):
+        total_bytes = group_bytes + change_bytes
+        request_bytes = total_bytes + _OPERATION_BYTES * (len(group) + 1)
+        if group and (len(group) == max_changes or total_bytes > _MAX_TXN_BYTES or request_bytes > max_request_bytes):
             yield group
             group, group_bytes = [], 0
         group.append(change)

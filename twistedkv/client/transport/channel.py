@@ -37,7 +37,7 @@ from twistedkv.errors import (
 )
 from twistedkv.pb.methods import AUTHENTICATE, MEMBER_LIST, Method, Q, R
 from twistedkv.pb.rpc_pb2 import AuthenticateRequest, MemberListRequest
-from twistedkv.protocols.grpc.client import Metadata
+from twistedkv.protocols.grpc.client import DEFAULT_LIMITS, MessageLimits, Metadata
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ReloadingContext
@@ -96,6 +96,7 @@ class Channel:
         members: the member list for auto-sync, which the channel keeps current and uses for failover; None for no
             auto-sync.
         random: the source of the jitter between attempts; by default the system's, which differs after a fork.
+        limits: the maximum sizes of requests and responses.
     """
 
     def __init__(
@@ -118,6 +119,7 @@ class Channel:
         advice: str = "",
         members: KnownMembers | None = None,
         random: Random | None = None,
+        limits: MessageLimits = DEFAULT_LIMITS,
     ) -> None:
         if not endpoints:
             raise ValueError("at least one endpoint is needed")
@@ -132,6 +134,7 @@ class Channel:
         self.http_context = self._new_http_context(tls or TLSConfig(), verify)
         self.setting_names = setting_names
         self._advice = advice
+        self.limits = limits
         self._verify = verify
         self._find_certificates = find_certificates
         self.write_batch = WriteBatch(reactor)
@@ -209,7 +212,7 @@ class Channel:
                 raise RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {timeout_s:g} s")
             if on_send is not None:
                 on_send()
-            return await client.unary(method.path, message, left_s if left_s < inf else None, metadata)
+            return await client.unary(method.path, message, left_s if left_s < inf else None, metadata, self.limits)
 
         refusals = 0
         while True:
@@ -240,6 +243,7 @@ class Channel:
                 (*metadata, *more),
                 error_of=partial(self._stream_error, client),
                 avoid_server=partial(self._abandon, client),
+                limits=self.limits,
             )
 
         return await self._try_all(begin, True, self.reactor.seconds() + self.timeout_s)

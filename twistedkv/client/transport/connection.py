@@ -18,7 +18,16 @@ from zope.interface import implementer
 from twistedkv.client.transport.endpoints import CertificateRevokedError, Endpoint
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.methods import RANGE_STREAM, SNAPSHOT
-from twistedkv.protocols.grpc.client import ClientStream, GrpcClientConnection, Metadata, OnEnd, OnMessage, UnaryCall
+from twistedkv.protocols.grpc.client import (
+    DEFAULT_LIMITS,
+    ClientStream,
+    GrpcClientConnection,
+    MessageLimits,
+    Metadata,
+    OnEnd,
+    OnMessage,
+    UnaryCall,
+)
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, open_connection
 from twistedkv.protocols.tls.refusals import HTTP2_REFUSAL
@@ -98,7 +107,12 @@ class GrpcClient(protocol.Protocol):
     # --- calls -------------------------------------------------------------------------------------------------------
 
     def unary(
-        self, path: str, message: bytes, timeout_s: float | None = CALL_TIMEOUT_S, metadata: Metadata = ()
+        self,
+        path: str,
+        message: bytes,
+        timeout_s: float | None = CALL_TIMEOUT_S,
+        metadata: Metadata = (),
+        limits: MessageLimits = DEFAULT_LIMITS,
     ) -> Deferred[bytes]:
         """Make a unary call; fires with the response message. The timeout is also sent to the server; None: no limit.
 
@@ -121,14 +135,20 @@ class GrpcClient(protocol.Protocol):
         reply: Deferred[bytes] = Deferred(give_up)
         # In whole milliseconds, most calls have the same headers, which both sides then find in their caches.
         sent_s = None if timeout_s is None else ceil(timeout_s * 1000) / 1000
-        call = self._grpc.call(path, message, on_reply, metadata, sent_s)
+        call = self._grpc.call(path, message, on_reply, metadata, sent_s, limits)
         return reply if timeout_s is None else reply.addTimeout(timeout_s, self._reactor, _deadline_exceeded)
 
     def open_stream(
-        self, path: str, on_message: OnMessage, on_end: OnEnd, metadata: Metadata = (), timeout_s: float | None = None
+        self,
+        path: str,
+        on_message: OnMessage,
+        on_end: OnEnd,
+        metadata: Metadata = (),
+        timeout_s: float | None = None,
+        limits: MessageLimits = DEFAULT_LIMITS,
     ) -> ClientStream:
         """Start a streaming call; ``on_end`` is called with its status."""
-        stream = self._grpc.open_stream(path, on_message, on_end, metadata, timeout_s)
+        stream = self._grpc.open_stream(path, on_message, on_end, metadata, timeout_s, limits)
         if path in _DOWNLOADS:
             self._downloads = [*(download for download in self._downloads if not download.done), stream]
         return stream

@@ -13,7 +13,7 @@ from twistedkv.client.transport.connection import GrpcClient
 from twistedkv.client.transport.refusals import with_denied_keys
 from twistedkv.errors import KVError
 from twistedkv.pb.methods import Method, Q, R
-from twistedkv.protocols.grpc.client import ClientStream, Metadata
+from twistedkv.protocols.grpc.client import DEFAULT_LIMITS, ClientStream, MessageLimits, Metadata
 
 _MAX_UNREAD: Final = 16  # With this many unread messages, flow control stops the server.
 
@@ -37,6 +37,7 @@ class StreamingCall(Generic[Q, R]):
         *,
         error_of: Callable[[int, str], KVError],
         avoid_server: Callable[[], None],
+        limits: MessageLimits = DEFAULT_LIMITS,
     ) -> None:
         self._method = method
         self._client = client
@@ -47,7 +48,9 @@ class StreamingCall(Generic[Q, R]):
         self._unread: deque[R] = deque()
         self._end: Exception | None = None  # The exception with which the iteration ends.
         self._waiting: Deferred[None] | None = None
-        self._call: ClientStream = client.open_stream(method.path, self._on_message, self._on_end, metadata)
+        self._call: ClientStream = client.open_stream(
+            method.path, self._on_message, self._on_end, metadata, limits=limits
+        )
 
     def send(self, request: Q) -> None:
         """Send a request."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from twistedkv.errors import Code, RPCError
 from twistedkv.protocols.grpc.clientheads import HeaderBlock, format_timeout, parse_header_block
@@ -54,11 +54,22 @@ _CODE_OF_RESET: Final = {
 }
 
 
+class MessageLimits(NamedTuple):
+    """The maximum sizes of a call's messages. A larger message ends the call with RESOURCE_EXHAUSTED."""
+
+    request_bytes: int = _MAX_MESSAGE_BYTES
+    response_bytes: int = _MAX_MESSAGE_BYTES
+
+
+DEFAULT_LIMITS: Final = MessageLimits()
+
+
 class _ClientStream(HTTP2Stream):
     """The base class of unary and streaming calls."""
 
     stream_id = 0  # This is 0 until the stream is opened.
     connection: GrpcClientConnection
+    size_limits: MessageLimits
     done = False
     paused = False  # While this is set, the server gets no flow control credit, so it stops sending.
     _headed = False
@@ -82,7 +93,7 @@ class _ClientStream(HTTP2Stream):
             self._drop(int(Code.INTERNAL), "server sent a second head")
         else:
             self._headed = True
-            self._reader = MessageReader(_MAX_MESSAGE_BYTES, block.gzip)
+            self._reader = MessageReader(self.size_limits.response_bytes, block.gzip)
 
     def data_received(self, data: bytes) -> None:
         reader = self._reader
@@ -126,6 +137,11 @@ class _ClientStream(HTTP2Stream):
         if not self.done:
             self._drop(int(Code.CANCELLED), "context canceled")
 
+    def refuse_request(self, size_bytes: int) -> None:
+        """End the call because a request is too large, with grpc-go's text."""
+        text = f"trying to send message larger than max ({size_bytes} vs. {self.size_limits.request_bytes})"
+        self._drop(int(Code.RESOURCE_EXHAUSTED), text)
+
     def _drop(self, code: int, text: str) -> None:
         """End the call before the server does."""
         if self.stream_id in self.connection.streams:
@@ -136,8 +152,9 @@ class _ClientStream(HTTP2Stream):
 class UnaryCall(_ClientStream):
     """A unary call in progress."""
 
-    def __init__(self, connection: GrpcClientConnection, on_reply: OnReply) -> None:
+    def __init__(self, connection: GrpcClientConnection, on_reply: OnReply, limits: MessageLimits) -> None:
         self.connection = connection
+        self.size_limits = limits
         self.on_reply = on_reply
         self._message: bytes | None = None
 
@@ -162,8 +179,11 @@ class UnaryCall(_ClientStream):
 class ClientStream(_ClientStream):
     """A streaming call."""
 
-    def __init__(self, connection: GrpcClientConnection, on_message: OnMessage, on_end: OnEnd) -> None:
+    def __init__(
+        self, connection: GrpcClientConnection, on_message: OnMessage, on_end: OnEnd, limits: MessageLimits
+    ) -> None:
         self.connection = connection
+        self.size_limits = limits
         self.on_message = on_message
         self.on_end = on_end
         self._early: list[bytes] = []  # The framed messages that were sent before the stream could be opened.
@@ -171,6 +191,9 @@ class ClientStream(_ClientStream):
     def send(self, message: bytes) -> None:
         """Send one message."""
         if self.done or self.local_closed:
+            return
+        if len(message) > self.size_limits.request_bytes:
+            self.refuse_request(len(message))
             return
         if not self.stream_id:
             self._early.append(frame_message(message))
@@ -248,9 +271,13 @@ class GrpcClientConnection(ClientConnection[HeaderBlock]):
         on_reply: OnReply,
         metadata: Metadata = (),
         timeout: float | None = None,
+        limits: MessageLimits = DEFAULT_LIMITS,
     ) -> UnaryCall:
         """Make a unary call. ``on_reply`` is called exactly once."""
-        call = UnaryCall(self, on_reply)
+        call = UnaryCall(self, on_reply, limits)
+        if len(message) > limits.request_bytes:
+            call.refuse_request(len(message))
+            return call
         block = self._blocks.get((path, tuple(metadata))) or self._make_block(path, metadata)
         if timeout is not None:
             block += _timeout_field(timeout)
@@ -291,9 +318,10 @@ class GrpcClientConnection(ClientConnection[HeaderBlock]):
         on_end: OnEnd,
         metadata: Metadata = (),
         timeout: float | None = None,
+        limits: MessageLimits = DEFAULT_LIMITS,
     ) -> ClientStream:
         """Start a call of any kind. ``on_message`` is called for each response message, and ``on_end`` exactly once."""
-        stream = ClientStream(self, on_message, on_end)
+        stream = ClientStream(self, on_message, on_end, limits)
         block = self._blocks.get((path, tuple(metadata))) or self._make_block(path, metadata)
         if timeout is not None:
             block += _timeout_field(timeout)
@@ -393,6 +421,7 @@ class GrpcClientConnection(ClientConnection[HeaderBlock]):
                 or not call.local_closed
                 or call.queue
                 or call._headed
+                or size > call.size_limits.response_bytes
             ):
                 break
             arrived += size + PREFIX_BYTES

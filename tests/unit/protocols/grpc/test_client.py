@@ -26,7 +26,7 @@ from tests.support.protocols.grpcpeers import (
     put_bytes,
 )
 from twistedkv.errors import UnexpectedError
-from twistedkv.protocols.grpc.client import GrpcClientConnection
+from twistedkv.protocols.grpc.client import GrpcClientConnection, MessageLimits
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode
@@ -355,6 +355,35 @@ class StreamTests(SynchronousTestCase):
         self.pair.service.calls[0].reply(b"")
         self.pair.pump()
         self.assertEqual((self.messages, self.ends), ([b"echo early"], [(0, "")]))
+
+
+class LimitTests(SynchronousTestCase):
+    def test_larger_request_is_not_sent(self) -> None:
+        pair = Pair()
+        for message in (b"1234", b"123"):
+            pair.client.call(LATER, message, pair.reply, limits=MessageLimits(request_bytes=3))
+        pair.pump()
+        self.assertEqual(pair.replies, [(8, "trying to send message larger than max (4 vs. 3)", b"")])
+        self.assertEqual(len(pair.service.calls), 1)
+
+    def test_larger_response_fails_only_its_call(self) -> None:
+        """The limit also holds for later responses, whose headers are cached."""
+        pair = Pair()
+        for message in (b"1234", b"123") * 3:
+            pair.client.call(LATER, b"", pair.reply, limits=MessageLimits(response_bytes=3))
+            pair.pump()
+            pair.service.calls[-1].reply(message)
+            pair.pump()
+        self.assertEqual([code for code, _, _ in pair.replies], [8, 0] * 3)
+
+    def test_larger_message_ends_a_stream(self) -> None:
+        pair, codes = Pair(), list[int]()
+        for limits in (MessageLimits(2, 4), MessageLimits(3, 3), MessageLimits(3, 4)):
+            stream = pair.client.open_stream(SNAPSHOT, len, lambda code, _: codes.append(code), limits=limits)
+            stream.send(b"123")  # Each response has one byte more.
+            stream.half_close()
+            pair.pump()
+        self.assertEqual(codes, [8, 8, 0])
 
 
 class EndTests(SynchronousTestCase):
