@@ -28,7 +28,7 @@ _PLANE_ENDS: Final = "".join(chr(plane << 16 | end) for plane in range(17) for e
 _NOT_TEXT: Final = re.compile(rf"[\0\ud800-\udfff\ufdd0-\ufdef{_PLANE_ENDS}]")
 
 _ENCODING: Final = "systemd requires UTF-8 without a byte order mark; save the file in that encoding"
-_OR_QUOTE: Final = "or put the value in single quotes to keep it as it is"
+_OR_QUOTE: Final = "or, if it belongs to the value, put the whole value in single quotes"
 
 
 def parse_environment(data: bytes) -> dict[str, str]:
@@ -91,11 +91,11 @@ def _mistake_in(found: re.Match[str]) -> str:
         (re.search(r"\\\w", bare), f"systemd drops the backslash; remove it, {_OR_QUOTE}"),
         (
             not is_command and _EXPANSION.search(expandable),
-            f"systemd does not expand variables or commands; write the result instead, {_OR_QUOTE}",
+            f"systemd does not expand a variable or a command; replace it with its result, {_OR_QUOTE}",
         ),
         (
             not is_command and re.search(r"\S\s+[A-Z]+_[A-Z0-9_]+=", bare),
-            f"systemd reads the next variable as a part of this value; give each a line of its own, {_OR_QUOTE}",
+            f"systemd reads the next variable as a part of this value; move it to a line of its own, {_OR_QUOTE}",
         ),
     )
     return next((message for applies, message in rules if applies), "")

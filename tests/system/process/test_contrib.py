@@ -36,7 +36,7 @@ class SystemdTests(SynchronousTestCase):
             self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
 
     def test_specifiers(self) -> None:
-        """The units and the recipes in their comments use only the specifiers in systemd.unit(5) of version 249."""
+        """The units and the recipes in their comments use only the specifiers in systemd.unit(5) of version 247."""
         for unit in (_CONTRIB / "twistedkv.service", *(ROOT / "examples").rglob("*.service")):
             self.assertLessEqual(set(re.findall("%(.)", unit.read_text())), set("abBCEfgGhHiIjJlLmnNopPsStTuUvVwW%"))
 
