@@ -33,7 +33,7 @@ _HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 _INSTALL: Final = (
     "install twistedkv into /opt/twistedkv, with a Python that all users can run: see `tkv help production`"
 )
-# systemd.exec(5) lists these. The service's home is its data directory, which is accessible only inside the unit.
+# Source: systemd.exec(5). HOME is replaced, because the user's home directory is accessible only inside the unit.
 _SYSTEMD_VARIABLES: Final = {
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
     "HOME": "/nonexistent",
