@@ -72,25 +72,20 @@ class WholeSeconds(_Whole):
             self.fail(f"{value!r} is not a whole number of seconds, or a duration such as 5m", param, ctx)
 
 
-class ByteCount(_Whole):
-    """A number of bytes, with or without a unit.
-
-    Args:
-        allows_negative: whether a negative number counts as 0, as it does for etcdctl's limits.
-    """
+class ByteCount(click.IntRange):
+    """A number of bytes, with or without a unit. With ``clamp``, a negative number counts as 0, as in etcdctl."""
 
     name = "size"
 
-    def __init__(self, *, allows_negative: bool = False) -> None:
-        self._allows_negative = allows_negative
+    def __init__(self, *, clamp: bool = False) -> None:
+        super().__init__(min=0, clamp=clamp)
 
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        if self._allows_negative and re.fullmatch("-[0-9]+", str(value)):
-            return 0
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         try:
-            return parse_bytes(str(value))
+            number = value if str(value).startswith("-") else parse_bytes(str(value))
         except ValueError as error:
             self.fail(f"{value!r} is not a size such as 4096 or 2MiB: {error}", param, ctx)
+        return super().convert(number, param, ctx)
 
 
 class UserPath(click.Path):
@@ -179,7 +174,7 @@ def _duration(name: str, text: str) -> GlobalOption:
 
 
 def _limit(name: str, text: str) -> GlobalOption:
-    return GlobalOption(name, type=ByteCount(allows_negative=True), help=text)
+    return GlobalOption(name, type=ByteCount(clamp=True), help=text)
 
 
 GLOBAL_OPTIONS: Final = (

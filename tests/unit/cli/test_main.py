@@ -64,7 +64,7 @@ class ParameterTests(SynchronousTestCase):
         """All such options take units."""
         for parameter in _parameters(main):
             if re.search("bytes|size|time|ttl|interval|duration", parameter.opts[-1]):
-                self.assertFalse(isinstance(parameter.type, (type(click.INT), type(click.FLOAT))), parameter.name)
+                self.assertNotIn(parameter.type.name.split()[0], ("integer", "float"), parameter.name)
 
     def test_every_path_expands_the_home_directory(self) -> None:
         self.patch(os, "environ", {"HOME": "/"})

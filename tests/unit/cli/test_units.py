@@ -34,4 +34,4 @@ class UnitTests(SynchronousTestCase):
     def test_plain_numbers_keep_their_meaning(self):
         """The member reads integers as etcd does, and tkv reads them as decimal."""
         self.assertEqual([types.SIZE.parse(text) for text in ("0100", "0x1B", "0b11")], [64, 27, 3])
-        self.assertEqual([ByteCount(allows_negative=True)(text) for text in ("0100", "-1")], [100, 0])
+        self.assertEqual([ByteCount(clamp=True)(text) for text in ("0100", "-1")], [100, 0])

@@ -315,7 +315,7 @@ def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) 
 @click.option("--mark-compacted", is_flag=True, help="Mark old revisions as compacted. Required by --bump-revision.")
 @click.option(
     "--initial-memory-map-size",
-    type=ByteCount(allows_negative=True),
+    type=ByteCount(clamp=True),
     help="Ignored; the database is not memory-mapped.",
 )
 @ignored_timeout_option
