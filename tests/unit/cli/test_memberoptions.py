@@ -1,0 +1,24 @@
+"""The settings that commands take from an installed member."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from twistedkv.cli.memberoptions import use_installed_member
+from twistedkv.files import layout
+
+
+class InstalledMemberTests(SynchronousTestCase):
+    def test_a_restore_gets_the_variables_of_the_bucket(self):
+        """They are read as systemd reads them, and a file in shell syntax does not prevent a restore."""
+        path = Path(self.mktemp())
+        self.patch(layout, "CONFIG_FILE", path)
+        self.patch(layout, "S3_VARIABLES_FILE", path)
+        for text in ("; Ireland\nAWS_REGION=eu-\\\nwest-1\n", "export AWS_REGION=eu-west-1  # Ireland\n"):
+            path.write_text(text)
+            self.patch(os, "environ", {})
+            use_installed_member()
+            self.assertEqual(os.environ, {"AWS_REGION": "eu-west-1"})
