@@ -13,6 +13,7 @@ from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.app.pki.files.signing import date_of
 from twistedkv.config.invitations import InvitationToken
 from twistedkv.config.load import load_config
+from twistedkv.config.memory import UNLIMITED
 from twistedkv.config.options import Config
 from twistedkv.config.urls import InitialCluster, parse_url
 from twistedkv.raft.messages import HardState
@@ -186,7 +187,7 @@ class SimulatedCluster:
             options["encryption-key-file"] = str(self.key_file)
         if plan.backups:
             options |= {"backup-dir": "/bucket", "backup-every": "8s", "backup-keep": "3"}
-        return load_config(options | more, {})
+        return replace(load_config(options | more, {}), memory=UNLIMITED)  # A seed runs alike on every machine.
 
 
 def _flag(is_on: bool) -> str:

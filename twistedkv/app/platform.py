@@ -107,7 +107,9 @@ class Platform:
     def wal_directory(self, config: Config, keyring: Keyring | None) -> WALDirectory:
         """The directory for the WAL."""
         disk = UnsafeDisk() if config.unsafe_no_fsync and not config.log_in_storage else Disk()
-        return WALDirectory(config.wal_directory, disk, keyring, skip_damaged_end=config.force_new_cluster)
+        return WALDirectory(
+            config.wal_directory, disk, keyring, skip_damaged_end=config.force_new_cluster, memory=config.memory
+        )
 
     def backup_store(self, config: Config) -> BackupStore:
         """The directory or bucket of ``--backup-dir``."""
@@ -193,6 +195,7 @@ class Platform:
 
     def raft_config(self, config: Config, member_id: int) -> RaftConfig:
         """The parameters of Raft."""
+        from twistedkv.raft.state import MAX_BACKLOG_BYTES
         from twistedkv.server.core.raftdriver import DEFER_MS
 
         return RaftConfig(
@@ -206,7 +209,8 @@ class Platform:
             busy_rounds=config.heartbeat_interval_ms // DEFER_MS,  # At a lower rate, deferring would save nothing.
             max_deferred_entries=config.snapshot_catchup_entries,
             max_uncommitted_bytes=_MAX_UNCOMMITTED_BYTES,
-            max_inflight_bytes=_MAX_INFLIGHT_BYTES,
+            max_inflight_bytes=config.memory.scaled(_MAX_INFLIGHT_BYTES),
+            max_backlog_bytes=config.memory.scaled(MAX_BACKLOG_BYTES),
         )
 
     def build_member(self, host: HostEnvironment, storage: MemberStorage, tokens: TokenProvider) -> Member:

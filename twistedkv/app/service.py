@@ -32,6 +32,7 @@ from twistedkv.app.platform import Platform
 from twistedkv.app.repair.state import RepairTracker
 from twistedkv.app.tree import OrderedMultiService
 from twistedkv.config.addresses import is_local
+from twistedkv.config.memory import read_memory_limit
 from twistedkv.config.options import Config
 from twistedkv.config.sources import one_line
 from twistedkv.config.version import described_version
@@ -62,6 +63,7 @@ _EXPECTED = (
     CertificateError,
     CertificateFileError,
     DataDirectoryError,
+    MemoryError,
     MustStopError,
     OSError,
     SnapshotDamagedError,
@@ -348,6 +350,11 @@ def explain(error: BaseException) -> str:
     """Describe an error to the operator, in one line."""
     if isinstance(error, CannotListenError):
         return explain_port(error)
+    if isinstance(error, MemoryError):
+        return (
+            f"out of memory: the keys, cached values and open requests do not fit in "
+            f"{read_memory_limit() or 'the memory of this machine'}; provide more memory, or lower --value-cache-bytes"
+        )
     text = one_line(error) + ownership_advice(error.__cause__ or error)
     if isinstance(error, WALDamagedError):
         return f"{text}; restore a backup, or replace this member of the cluster"

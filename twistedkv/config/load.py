@@ -22,6 +22,7 @@ from twistedkv.config.addresses import address_towards, is_own, is_wildcard, rea
 from twistedkv.config.files import read_file
 from twistedkv.config.gates import gate_states, open_gates
 from twistedkv.config.invitations import JoinRecord, urls_at
+from twistedkv.config.memory import read_memory_limit
 from twistedkv.config.options import EXTENSIVE, OPTION_OF_FIELD, OPTIONS, CompactionMode, Config
 from twistedkv.config.sources import DEFAULT_PREFIX, ConfigError, Options, RawSetting, gather, one_line
 from twistedkv.config.unused import UNUSED
@@ -209,6 +210,10 @@ def _resolve(given: Mapping[str, RawSetting]) -> Config:
     values["data_dir"] = Path(values["data_dir"] or named)
     values["storage"] = values["storage"] or f"sqlite:///{values['data_dir']}/twistedkv.db"
     values["quota_backend_bytes"] = values["quota_backend_bytes"] or DEFAULT_QUOTA_BYTES
+    memory = values["memory"] = read_memory_limit()
+    if "value-cache-bytes" not in given:
+        cache_bytes = min(values["value_cache_bytes"], memory.cache_bytes(key_bytes=0))
+        values["value_cache_bytes"] = values["chosen_cache_bytes"] = cache_bytes
     for name in _ZERO_IS_DEFAULT:
         option = OPTION_OF_FIELD[name]
         values[name] = values[name] or option.kind.parse(option.default)

@@ -21,6 +21,7 @@ from twisted.logger import LogLevel
 from twistedkv.config import types
 from twistedkv.config.gates import FEATURE_GATES
 from twistedkv.config.invitations import InvitationToken
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.config.sources import Option
 from twistedkv.config.urls import InitialCluster, MemberURL
 
@@ -368,7 +369,10 @@ class Config:
         default="0",
     )
     value_cache_bytes: int = _limits(
-        types.SIZE, "Maximum memory for cached values. Other values are read from the database.", default="512MiB"
+        types.SIZE,
+        "Maximum memory for cached values. Other values are read from the database. Under the memory limit of a "
+        "container, a service or ulimit, the default is at most a quarter of what the member and its keys leave free.",
+        default="512MiB",
     )
     busy_poll_s: float = _limits(
         types.DURATION,
@@ -577,6 +581,15 @@ class Config:
 
     # This is not an option. Messages use it in the commands that they suggest.
     config_file: str = field(default="", compare=False)
+    # These are not options either: the limit of the process, and the default cache size that was chosen for it.
+    memory: MemoryLimit = field(default=UNLIMITED, compare=False)
+    chosen_cache_bytes: int | None = field(default=None, compare=False)
+
+    def cache_bytes_beside(self, key_bytes: int) -> int:
+        """The size of the value cache while the keys take ``key_bytes``. Only the default size depends on them."""
+        if self.value_cache_bytes != self.chosen_cache_bytes:
+            return self.value_cache_bytes
+        return min(self.value_cache_bytes, self.memory.cache_bytes(key_bytes))
 
     @property
     def all_client_urls(self) -> tuple[MemberURL, ...]:

@@ -8,6 +8,8 @@ from typing import Final, NamedTuple, Protocol
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
+
 # If the requests of all clients need more memory than this, the largest connection is closed.
 MAX_REQUEST_MEMORY_BYTES: Final = 512 << 20
 # If the unread responses of stalled clients exceed this, the largest connections are closed.
@@ -48,7 +50,8 @@ class RequestMemory:
         size_bytes: the total memory of the connections, each as it was when it was last counted.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, memory: MemoryLimit = UNLIMITED) -> None:
+        self._limit_bytes = memory.scaled(MAX_REQUEST_MEMORY_BYTES)
         self.size_bytes = 0
         self._counted: dict[BufferedConnection, int] = {}
 
@@ -57,7 +60,7 @@ class RequestMemory:
         request_bytes = connection.request_bytes
         self.size_bytes += request_bytes - self._counted.get(connection, 0)
         self._counted[connection] = request_bytes
-        if self.size_bytes > MAX_REQUEST_MEMORY_BYTES:
+        if self.size_bytes > self._limit_bytes:
             self._make_room()
 
     def forget(self, connection: BufferedConnection) -> None:
@@ -69,12 +72,12 @@ class RequestMemory:
         current = {connection: connection.request_bytes for connection in self._counted}
         self._counted = {connection: size for connection, size in current.items() if size > UNCOUNTED_BYTES}
         self.size_bytes = sum(self._counted.values())
-        while self.size_bytes > MAX_REQUEST_MEMORY_BYTES:
+        while self.size_bytes > self._limit_bytes:
             largest = max(self._counted, key=self._counted.__getitem__)
             _log.warn(
                 "closing a connection with {size} bytes of requests: those of all clients exceed {limit} bytes",
                 size=self._counted[largest],
-                limit=MAX_REQUEST_MEMORY_BYTES,
+                limit=self._limit_bytes,
             )
             self.forget(largest)
             largest.abort()
@@ -99,7 +102,13 @@ class StalledOutput:
         size_bytes: the unread output of the stalled clients, after the last check.
     """
 
-    def __init__(self, clock: IReactorTime, connections: Callable[[], Collection[BufferedConnection]]) -> None:
+    def __init__(
+        self,
+        clock: IReactorTime,
+        connections: Callable[[], Collection[BufferedConnection]],
+        memory: MemoryLimit = UNLIMITED,
+    ) -> None:
+        self._limit_bytes = memory.scaled(MAX_STALLED_BYTES)
         self.size_bytes = 0
         self._clock = clock
         self._connections = connections
@@ -134,12 +143,12 @@ class StalledOutput:
         self.size_bytes = sum(stalled.values())
         largest_first = sorted(stalled, key=stalled.__getitem__, reverse=True)
         for connection in largest_first[:-1]:
-            if self.size_bytes <= MAX_STALLED_BYTES:
+            if self.size_bytes <= self._limit_bytes:
                 break
             _log.warn(
                 "closing a connection with {size} unread bytes: those of all stalled clients exceed {limit} bytes",
                 size=stalled[connection],
-                limit=MAX_STALLED_BYTES,
+                limit=self._limit_bytes,
             )
             self.size_bytes -= stalled[connection]
             connection.abort()

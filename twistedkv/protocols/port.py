@@ -31,6 +31,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2.frames import PREFACE
 from twistedkv.protocols.httpserver import HTTP1Connection
@@ -335,6 +336,7 @@ class HTTPPort:
         write_batch: WriteBatch,
         outgoing: Collection[DirectTransport] = (),
         http1_refusal: bytes = HTTP1_REFUSAL,
+        memory: MemoryLimit = UNLIMITED,
     ) -> None:
         self.reactor = reactor
         self.grpc_factory = grpc_factory
@@ -345,7 +347,7 @@ class HTTPPort:
         self._outgoing = outgoing
         self._http1_refusal = http1_refusal
         self.timers = PortTimers(reactor, write_batch)
-        self.request_memory = RequestMemory()
+        self.request_memory = RequestMemory(memory)
         self._state = PortState.LISTENING
         self._handshakes = HandshakeLimiter()  # All listeners share this limit.
         can_poll = SUPPORTED and IReactorFDSet.providedBy(reactor)
@@ -353,7 +355,7 @@ class HTTPPort:
         self._listeners: list[IListeningPort] = []
         self._revocations: list[RevocationWatch] = []
         self._open: dict[DirectTransport | TLSDetector, AcceptedConnection] = {}
-        self.stalled_output = StalledOutput(reactor, self._open.values)
+        self.stalled_output = StalledOutput(reactor, self._open.values, memory)
         self._stopped: Deferred[None] = Deferred()
         self._deadline: IDelayedCall | None = None
 

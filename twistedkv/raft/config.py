@@ -41,6 +41,8 @@ class RaftConfig:
     # The maximum number of entries that a busy leader holds back from one member. The driver must keep this many
     # applied entries in the log, or that member would need a snapshot.
     max_deferred_entries: int = NO_LIMIT
+    # A limit on the memory of unapplied entries, if it must be below :data:`twistedkv.raft.state.MAX_BACKLOG_BYTES`.
+    max_backlog_bytes: int = NO_LIMIT
 
     def __post_init__(self) -> None:
         if self.id == 0:

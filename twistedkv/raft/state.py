@@ -145,7 +145,7 @@ class RaftState:
     @property
     def is_full(self) -> bool:
         """Whether this node takes no more entries until it has written or applied some."""
-        if self.backlog_bytes < MAX_BACKLOG_BYTES:
+        if self.backlog_bytes < min(MAX_BACKLOG_BYTES, self.config.max_backlog_bytes):
             return False
         if self.leader == self.config.id:
             return True

@@ -59,6 +59,7 @@ from twistedkv.server.watch.hub import WatchHub
 from twistedkv.state.apply import Applier, LoadedState
 from twistedkv.state.auth.caller import header_of
 from twistedkv.state.watch.events import ResponseEncoder
+from twistedkv.state.watch.recent import PENDING_BYTES, RECENT_BYTES, RecentChanges
 from twistedkv.storage.backend import Backend, Bucket
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import Keyring
@@ -236,7 +237,15 @@ def _build_state(
     times = TimeRecorder(host.wall_s, recovered.last_index, recovered.written_s, recovered.hard_state.commit)
     times.begin(loaded.store.revision, loaded.last_second)
     database = MemberDatabase(
-        applier, storage.backend, host.worker, host.reactor, host.metrics, lifecycle.halt, times, storage.keyring
+        applier,
+        storage.backend,
+        host.worker,
+        host.reactor,
+        host.metrics,
+        lifecycle.halt,
+        times,
+        storage.keyring,
+        host.config.memory,
     )
     sweeper = CompactionSweeper(
         applier.store, database.run_after_flush, host.reactor, loaded.compaction_done, host.metrics, needs_hashes
@@ -280,6 +289,7 @@ def _build_wal(
         database_bytes=lambda: state.database.size_bytes,
         slicer=host.slicer,
         keep_previous=state.database.is_remote,
+        memory=config.memory,
     )
     return MemberWAL(node, writer, compactor)
 
@@ -368,6 +378,7 @@ def _build_requests(
         metrics=metrics,
         wake=lifecycle.wake,
         v2_refusal=cluster.guard.refusal,
+        memory=config.memory,
     )
     write_queues = WriteQueues(
         contention=host.slicer.contention,
@@ -375,6 +386,7 @@ def _build_requests(
         is_backlog_high=state.database.is_backlog_high,
         clock=reactor,
         timeout_s=timeout_s,
+        memory=config.memory,
     )
     proposer = Proposer(
         proposals=proposals,
@@ -406,10 +418,13 @@ def _build_requests(
     encoder = ResponseEncoder(cluster.header, config.max_request_bytes + GRPC_OVERHEAD_BYTES)
     hub = WatchHub(
         store=applier.store,
-        delivery=EventDelivery(encoder, lambda: node.term, host.slicer, lifecycle.halt),
+        delivery=EventDelivery(encoder, lambda: node.term, host.slicer, lifecycle.halt, config.memory),
         database=state.database,
         reactor=reactor,
         random=Random(cluster.member_id ^ started_ms),
+        new_recent=lambda: RecentChanges(
+            max_bytes=config.memory.scaled(RECENT_BYTES), pending_bytes=config.memory.scaled(PENDING_BYTES)
+        ),
         progress_interval_s=config.watch_progress_interval_s,
     )
     alarm = InternalRaftRequest(
@@ -426,6 +441,7 @@ def _build_requests(
     )
     reads = ReadIndexQueue(reactor, timeout_s, ids.next, lifecycle, wal.writer.ownership)
     apply_wait = ApplyWait(applier, reactor, timeout_s)
+    read_memory = ReadMemory(reactor, config.memory)
     return RequestParts(
-        ids, timeout_s, waiters, proposals, proposer, reads, apply_wait, hub, leases, quota, ReadMemory(reactor)
+        ids, timeout_s, waiters, proposals, proposer, reads, apply_wait, hub, leases, quota, read_memory
     )

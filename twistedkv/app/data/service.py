@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from twisted.application.service import Service
@@ -20,9 +21,11 @@ from twistedkv.app.repair.fetcher import StateFetcher
 from twistedkv.app.repair.integrity import IntegrityChecker
 from twistedkv.app.repair.repairer import DatabaseRepairer
 from twistedkv.app.repair.state import RepairTracker
+from twistedkv.config.memory import mib_text
 from twistedkv.config.options import Config
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
+from twistedkv.raft.log import NO_LIMIT
 from twistedkv.server.bootstrap.firststart import check_encryption, continue_from_database, create_wal, force_alone
 from twistedkv.server.builder import MemberStorage
 from twistedkv.server.core.installer import finish_installation
@@ -35,6 +38,7 @@ from twistedkv.storage.encryption.database import encrypted
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.consistency import times_repair
+from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALLocation
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.files import RecoveredLog
@@ -134,12 +138,22 @@ class StorageService(Service):
         directory = self._platform.wal_directory(config, keyring)
         location = await self.wal_worker.run(choose_location, config, backend, directory)
         current_location = await self.wal_worker.run(find_wal, location, directory)
+        # Of a WAL that is too large, only the entries that the database lacks are loaded, once it is known which those
+        # are. The checks and a repair need only the terms and the changes of members.
+        is_partial = (
+            bool(config.memory)
+            and current_location is location is directory
+            and not config.force_new_cluster
+            and await self.wal_worker.run(directory.exceeds_memory)
+        )
         if current_location is None:
             loaded = await self._load(backend)
             open_wal = await self._bootstrap(loaded, location, keyring)
         else:
             # Open the WAL first, because that ends the session of a suspended process, which still locks the database.
-            open_wal = await self._open_wal(current_location)
+            open_wal = await self._open_wal(
+                current_location, partial(directory.open_after, NO_LIMIT) if is_partial else None
+            )
             if self._is_own_database(open_wal, location):
                 repairer = self._repairer(backend, keyring, open_wal)
                 loaded = await repairer.load(self._preloader)
@@ -150,15 +164,24 @@ class StorageService(Service):
         if loaded.last_second:
             loaded = await self.worker.run(_with_fitting_times, backend, loaded)
         open_wal = await self._move_wal(open_wal, directory, location)
+        applied = loaded.applied_meta
+        if is_partial:
+            await self.wal_worker.run(open_wal.wal.close)
+            open_wal = await self._open_wal(directory, partial(directory.open_after, applied.index))
         recovered = await self._adapt_wal(loaded, open_wal)
+        if is_partial and applied.index:
+            recovered = recovered.after(applied)
+        _log_cache_size(config, loaded.store.index)
         identity = Metadata.FromString(recovered.metadata)
         self.contents = MemberStorage(
             identity.NodeID, identity.ClusterID, backend, loaded, open_wal.wal, recovered, keyring, identity.History
         )
 
-    async def _open_wal(self, location: WALLocation) -> _OpenWAL:
+    async def _open_wal(
+        self, location: WALLocation, opener: Callable[[], tuple[DurableWAL, RecoveredLog]] | None = None
+    ) -> _OpenWAL:
         with self._while_loading():
-            wal, recovered = await self.wal_worker.run(location.open)
+            wal, recovered = await self.wal_worker.run(opener or location.open)
         self._wal = wal
         return _OpenWAL(location, wal, recovered)
 
@@ -286,7 +309,17 @@ def _with_fitting_times(backend: Backend, loaded: LoadedState) -> LoadedState:
     return loaded._replace(last_second=last.second if last else 0)
 
 
+def _log_cache_size(config: Config, index: KeyIndex) -> None:
+    _log.info(
+        "the value cache holds up to {size} (--value-cache-bytes), with {limit}",
+        size=mib_text(index.limit_bytes),
+        limit=str(config.memory or "no memory limit"),
+    )
+
+
 def _warn_if_unsafe(config: Config) -> None:
+    if config.value_cache_bytes > config.memory.max_key_bytes:
+        _log.warn("--value-cache-bytes does not fit in {limit}; lower it, or remove it", limit=str(config.memory))
     if config.unsafe_no_fsync and config.log_in_storage:
         _log.warn("--unsafe-no-fsync has no effect, because the log is in the database")
     elif config.unsafe_no_fsync:

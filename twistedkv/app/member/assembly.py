@@ -235,6 +235,7 @@ class _Assembly:
             last_index = LastIndex(config.data_dir, lambda: applier.applied_index, storage.worker, self._reactor)
             last_index.warn_if_older(storage.contents.recovered.last_index)
             tree.add("last-index", last_index)
+        storage.contents.recovered.entries.clear()  # Otherwise they would stay in memory after Raft has dropped them.
         tree.add("raft", RaftService(member, on_stopping=storage.limit_waiting))
         tasks = BackgroundTasks(member)
         tree.add("tasks", tasks)

@@ -224,7 +224,9 @@ class ClientPorts:
         if purpose in self._ports:
             self._ports[purpose].replace_protocols(http2, http1)
             return
-        port = self._ports[purpose] = HTTPPort(self._reactor, http2, http1, self._write_batch)
+        port = self._ports[purpose] = HTTPPort(
+            self._reactor, http2, http1, self._write_batch, memory=self._config.memory
+        )
         # For each address, whether its URLs use TLS. An address may be used both with and without TLS.
         schemes: dict[tuple[str, int, bool], set[bool]] = {}
         for url in to_open(urls):

@@ -21,6 +21,7 @@ from twisted.python.components import Componentized
 from twistedkv.app.process.busypoll import BusyPoller
 from twistedkv.app.process.garbage import GarbagePolicy
 from twistedkv.app.process.logging import ProcessLog
+from twistedkv.app.process.reservations import reduce_reservations
 from twistedkv.app.process.startup import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS, StartupReporter, stop_once
 from twistedkv.app.process.systemd import ServiceManager
 from twistedkv.app.process.turns import TurnMonitor
@@ -166,6 +167,8 @@ def make_service(config: Config, reactor: object, log: ProcessLog | None = None,
         daemon: the process is about to become a daemon.
     """
     use_monotonic_time(reactor)
+    if config.memory:
+        reduce_reservations()
     startup = StartupReporter()
     if daemon:
         startup.daemonise()

@@ -24,6 +24,7 @@ from typing import Final, NamedTuple, NoReturn
 from twistedkv.app.data.directory import DataDirectoryError
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.restore.pointintime import BackupSource, verify
+from twistedkv.config.memory import free_memory_bytes
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb.diagnosis_pb2 import Rehearsal
 from twistedkv.scheduling.commands import run_command
@@ -37,7 +38,6 @@ from twistedkv.server.diagnosis.backupverifier import (
     VerifyJob,
     not_tested,
 )
-from twistedkv.server.diagnosis.headroom import free_memory_bytes
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.storage.backend import BackendError, DamagedError
 from twistedkv.storage.encryption.sources import read_keyring

@@ -21,6 +21,7 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.interfaces import IReactorTime
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.errors import (
     ConnectionLostTimeoutError,
     KVError,
@@ -91,6 +92,7 @@ class ProposalQueue:
     metrics: Metrics
     wake: Callable[[], None]
     v2_refusal: Callable[[], KVError | None]
+    memory: MemoryLimit = UNLIMITED
 
     def __post_init__(self) -> None:
         self._has_v2 = False  # Whether _pending contains v2 requests.
@@ -155,7 +157,9 @@ class ProposalQueue:
             waiter.fail(NotLeaderError())
             return 0
         # The leader's own requests are few and small. If clients could crowd them out, no lease would expire.
-        if not leading and (self.pending_bytes > MAX_PENDING_BYTES or self.waiters.size_bytes > MAX_WAITING_BYTES):
+        if not leading and (
+            self.pending_bytes > MAX_PENDING_BYTES or self.waiters.size_bytes > self.memory.scaled(MAX_WAITING_BYTES)
+        ):
             waiter.fail(TooManyRequestsError())
             return 0
         return self.new_id()

@@ -30,6 +30,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.errors import Code, KVError, RPCError, StoppedError
 from twistedkv.protocols.rpc import Call, CallPeer
 from twistedkv.scheduling.fairness import Client
@@ -444,9 +445,9 @@ class ReadMemory:
             :mod:`twistedkv.api.services.rangestream`.
     """
 
-    def __init__(self, clock: IReactorTime) -> None:
-        self.small = ReadPool(clock, lambda: SMALL_READS_BYTES)
-        self.large = ReadPool(clock, lambda: LARGE_READS_BYTES)
+    def __init__(self, clock: IReactorTime, memory: MemoryLimit = UNLIMITED) -> None:
+        self.small = ReadPool(clock, lambda: memory.scaled(SMALL_READS_BYTES))
+        self.large = ReadPool(clock, lambda: memory.scaled(LARGE_READS_BYTES))
         self.views = MemoryAccount[Call]()
 
     def reserve(self, call: ReadCall, size_bytes: int) -> ReadReservation:

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.errors import RequestTimeoutError, StoppedError, TooManyRequestsError
 from twistedkv.scheduling.fairness import MEMBER, Client, ContentionDetector
 from twistedkv.server.waiters import RequestWaiters, Waiter
@@ -59,6 +60,7 @@ class WriteQueues:
     is_backlog_high: Callable[[], bool]
     clock: IReactorTime
     timeout_s: float
+    memory: MemoryLimit = UNLIMITED
 
     def __post_init__(self) -> None:
         self.held_bytes = 0
@@ -80,7 +82,7 @@ class WriteQueues:
         queue.writes.append(write)
         self._count(queue, write.size_bytes)
         self._advance(queue)
-        while self.held_bytes > MAX_HELD_BYTES:
+        while self.held_bytes > self.memory.scaled(MAX_HELD_BYTES):
             longest = max(self._queues.values(), key=lambda queue: queue.held_bytes)
             self._refuse(longest, longest.writes.pop(), TooManyRequestsError())
 

@@ -17,6 +17,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.errors import MustStopError, NoDatabaseError
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.sweeper import CompactionSweeper
@@ -69,6 +70,7 @@ class MemberDatabase:
     halt: Callable[[Failure], None]
     times: TimeRecorder
     keyring: Keyring | None  # This is None unless data is encrypted at rest.
+    memory: MemoryLimit = UNLIMITED
 
     def __post_init__(self) -> None:
         self.is_remote = Capabilities.of(self.backend).is_remote
@@ -92,7 +94,13 @@ class MemberDatabase:
         self._heard_s = self.clock.seconds()  # When the last call succeeded, or the current measurement began.
         self._warned_of_s: float | None = None  # The beginning of the last silence that was logged.
         self._write_behind = WriteBehind(
-            self.backend, self.worker, self._take_batch, self.clock, self.halt, self.metrics.backend_commit.observe
+            self.backend,
+            self.worker,
+            self._take_batch,
+            self.clock,
+            self.halt,
+            self.metrics.backend_commit.observe,
+            self.memory,
         )
 
     @property
@@ -132,11 +140,14 @@ class MemberDatabase:
     @property
     def behind(self) -> bool:
         """Whether so many changes wait to be written that applying must pause."""
-        return self._write_behind.backlog_rows > BACKLOG_ROWS or self.backlog_bytes > BACKLOG_BYTES
+        return self._write_behind.backlog_rows > BACKLOG_ROWS or self.backlog_bytes > self.memory.scaled(BACKLOG_BYTES)
 
     def is_backlog_high(self) -> bool:
         """Whether the backlog exceeds half of the limits of :attr:`behind`. A write is in progress in that case."""
-        return self._write_behind.backlog_rows > BACKLOG_ROWS // 2 or self.backlog_bytes > BACKLOG_BYTES // 2
+        return (
+            self._write_behind.backlog_rows > BACKLOG_ROWS // 2
+            or self.backlog_bytes > self.memory.scaled(BACKLOG_BYTES) // 2
+        )
 
     def changed(self) -> None:
         """Schedule a write if the store has changed. Called after each applied batch."""

@@ -16,6 +16,7 @@ from functools import partial
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.errors import MustStopError, StoppedError
 from twistedkv.raft.log import RaftLog, payload_bytes
 from twistedkv.raft.messages import Entry, SnapshotMeta
@@ -33,7 +34,7 @@ REMOTE_WAL_BYTES = 16 << 20  # The limit for a WAL on a server, which a standby 
 # backlog of the database, so without this limit they could fill the disk while the database is down.
 MAX_WAL_BYTES = 512 << 20
 # A LogHold keeps this much of the log in memory, or as much as the database has. Beyond that, the snapshot's receiver
-# is stuck, or a newer snapshot would be smaller than the entries.
+# is stuck, or a newer snapshot would be smaller than the entries. A memory limit may allow less.
 HELD_BYTES = 256 << 20
 
 _log = Logger()
@@ -66,6 +67,7 @@ class WALCompactor:
     database_bytes: Callable[[], int]
     slicer: Slicer
     keep_previous: bool = False
+    memory: MemoryLimit = UNLIMITED
 
     def __post_init__(self) -> None:
         # At the start, the log in memory has the same entries as the WAL.
@@ -83,7 +85,7 @@ class WALCompactor:
 
     @property
     def _wal_bytes(self) -> int:
-        return REMOTE_WAL_BYTES if self.writer.wal.is_remote else WAL_BYTES
+        return REMOTE_WAL_BYTES if self.writer.wal.is_remote else self.memory.scaled(WAL_BYTES)
 
     @property
     def untruncated_bytes(self) -> int:
@@ -169,7 +171,7 @@ class WALCompactor:
         for hold in list(self._holds):
             index = min(hold.index, self.raft_log.last_index)  # A new leader may have shortened the log.
             size_bytes = self.raft_log.bytes_after(index)
-            if size_bytes > HELD_BYTES and size_bytes > self.database_bytes():
+            if size_bytes > min(max(HELD_BYTES, self.database_bytes()), self.memory.max_log_bytes):
                 _log.warn(
                     "a member that catches up is {size} MB behind, and will need another snapshot; "
                     "if this repeats, it is too slow for the rate of writes",

@@ -16,6 +16,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.errors import MustStopError
 from twistedkv.scheduling.backoff import Backoff
 from twistedkv.scheduling.deferreds import DeferredGroup
@@ -59,6 +60,7 @@ class WriteBehind:
     clock: IReactorTime
     halt: Callable[[Failure], None]
     on_commit: Callable[[float], None]
+    memory: MemoryLimit = UNLIMITED
 
     def __post_init__(self) -> None:
         self.last_error = RepeatedError()  # The error of the last write.
@@ -129,7 +131,8 @@ class WriteBehind:
             waiting.fire(Failure(BackendError(self.last_error.text or STOPPED)))
 
     def _is_full(self) -> bool:
-        return self.backlog_rows - self._taken_rows >= FULL_ROWS or self.backlog_bytes - self._taken_bytes >= FULL_BYTES
+        full_bytes = self.memory.scaled(FULL_BYTES)
+        return self.backlog_rows - self._taken_rows >= FULL_ROWS or self.backlog_bytes - self._taken_bytes >= full_bytes
 
     def _write_if_due(self) -> None:
         """Write the buffer if it is due, full or awaited, unless another batch is being written."""

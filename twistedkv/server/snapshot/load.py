@@ -14,7 +14,9 @@ from typing import IO, Final
 
 from google.protobuf.message import DecodeError
 
+from twistedkv.config.memory import mib_text
 from twistedkv.config.options import Config
+from twistedkv.errors import MustStopError
 from twistedkv.raft.messages import Snapshot
 from twistedkv.scheduling.slices import Steps
 from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotDamagedError
@@ -50,6 +52,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
     Raises:
         BackendError: the database cannot be read.
         DamagedError: it is corrupt.
+        MustStopError: its keys do not fit in the memory limit.
         NewerClusterError: a later release of twistedkv has written it.
     """
     meta = backend.records(Bucket.META)
@@ -57,7 +60,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
     swept = int(meta.get(META_COMPACTION_DONE, b"0"))  # The rows of an unfinished compaction would be read, too.
     if keys is None or len(keys.index) + keys.revision - swept <= TAKEOVER_CHECK_ROWS:
         Capabilities.of(backend).quick_check()
-    store = keys or load(backend, config.value_cache_bytes)
+    store = keys or load(backend, config.value_cache_bytes, cache_beside=partial(_cache_beside, config))
     check_store(backend, store)
     shortest_s = min_ttl_s(config.election_timeout_ms // config.heartbeat_interval_ms, config.heartbeat_interval_ms)
     lessor = Lessor(shortest_s, load_leases(backend.records(Bucket.LEASES)))
@@ -91,6 +94,16 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
         meta,
         last_time.second if last_time else 0,
     )
+
+
+def _cache_beside(config: Config, key_bytes: int) -> int:
+    memory = config.memory
+    if key_bytes > memory.max_key_bytes:  # In a cgroup, the kernel would kill the process without a message.
+        raise MustStopError(
+            f"the keys do not fit in memory: even without their values, they need more than the "
+            f"{mib_text(memory.max_key_bytes)} that {memory} leaves them; raise the limit"
+        )
+    return config.cache_bytes_beside(key_bytes)
 
 
 def check_snapshot_file(snapshot: Snapshot, path: Path, crc32c: int | None) -> Steps[None]:

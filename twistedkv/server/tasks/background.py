@@ -29,6 +29,7 @@ from twistedkv.server.tasks.autocompaction import PeriodicCompaction, RevisionCo
 from twistedkv.server.tasks.clusterversion import ClusterVersion, DowngradeGuard, propose_level
 from twistedkv.server.tasks.corruption import HASHKV_PATH, CompactionHashCheck, CorruptionCheck, answer_hash, hash_at
 from twistedkv.server.tasks.encryption import COMMAND_S, FILE_S, KeyChanger
+from twistedkv.server.tasks.keymemory import KeyMemoryCheck
 from twistedkv.server.tasks.publish import publish
 from twistedkv.server.tasks.revisiontimes import TimeCorrection
 from twistedkv.server.tasks.scrub import DatabaseScrubber
@@ -40,7 +41,8 @@ from twistedkv.storage.encryption.sources import keyring_of
 class BackgroundTasks(MultiService):
     """The periodic tasks of a member, as named services. Start them after the member. Most only act on the leader.
 
-    There is a child named ``auto-compaction`` only if the options enable automatic compaction.
+    There is a child named ``auto-compaction`` only if the options enable automatic compaction, and one named
+    ``key-memory`` only under a memory limit.
     """
 
     def __init__(self, member: Member) -> None:
@@ -104,6 +106,8 @@ class BackgroundTasks(MultiService):
         self._add("v2-expiry", expiry)
         self._add("scrub", DatabaseScrubber(state.database, clock))
         self._add("time-correction", TimeCorrection(state.database, clock))
+        if config.memory:
+            self._add("key-memory", KeyMemoryCheck(config, applier.store, clock))
         retention = config.auto_compaction_retention
         if retention:
             kind = RevisionCompaction if config.auto_compaction_mode is CompactionMode.REVISION else PeriodicCompaction

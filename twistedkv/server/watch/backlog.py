@@ -12,6 +12,7 @@ from collections.abc import Iterable
 
 from twisted.logger import Logger
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.protocols.rpc import Call
 from twistedkv.state.watch.events import EncodedResponse
 
@@ -23,7 +24,8 @@ _log = Logger()
 class WatchBacklog:
     """The responses that full streams hold. A response counts once, however many streams hold it."""
 
-    def __init__(self) -> None:
+    def __init__(self, memory: MemoryLimit = UNLIMITED) -> None:
+        self._memory = memory
         # The responses of each stream, in the order in which the streams became full.
         self._responses: dict[Call, dict[EncodedResponse, None]] = {}
         self._stream_bytes: dict[Call, int] = {}
@@ -53,7 +55,8 @@ class WatchBacklog:
             if self._holders[response] == 1:
                 self._total_bytes += response.size
         self._stream_bytes[call] = size_bytes
-        while self._total_bytes > BACKLOG_BYTES and self.held_bytes > BACKLOG_BYTES:
+        limit_bytes = self._memory.scaled(BACKLOG_BYTES)
+        while self._total_bytes > limit_bytes and self.held_bytes > limit_bytes:
             self._abandon(next(iter(self._responses)))
 
     def discard(self, call: Call) -> None:

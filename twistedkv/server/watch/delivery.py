@@ -10,6 +10,7 @@ from typing import Any
 
 from twisted.python.failure import Failure
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.scheduling.fairness import Client
 from twistedkv.scheduling.slices import Steps
 from twistedkv.scheduling.turns import Slicer
@@ -39,6 +40,7 @@ class EventDelivery:
     term: Callable[[], int]
     slicer: Slicer
     halt: Callable[[Failure], None]
+    memory: MemoryLimit = UNLIMITED
 
     def __post_init__(self) -> None:
         self.budget = SliceBudget(self.slicer.size)
@@ -46,7 +48,7 @@ class EventDelivery:
         self.after_slice: list[Callable[[], None]] = []
         self.events = 0  # The number of events sent to clients.
         self.metrics = WatchMetrics()
-        self.backlog = WatchBacklog()
+        self.backlog = WatchBacklog(self.memory)
         self.stopped = False  # Once this is true, no further slice runs.
         self._batches = 0
         self._unmeasured_responses = self._measured_events = 0

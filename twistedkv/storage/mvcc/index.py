@@ -21,7 +21,16 @@ from mypy_extensions import mypyc_attr
 
 from twistedkv.scheduling.slices import Steps
 from twistedkv.storage.backend import FROM_KEY
-from twistedkv.storage.mvcc.chunks import LEASE, NUMBERS, REVISION, VALUE_BYTES, WIDTH, EvictedValue, IndexChunk
+from twistedkv.storage.mvcc.chunks import (
+    KEY_BYTES,
+    LEASE,
+    NUMBERS,
+    REVISION,
+    VALUE_BYTES,
+    WIDTH,
+    EvictedValue,
+    IndexChunk,
+)
 
 CHUNK_KEYS: Final = 512  # A chunk with more keys is split. With 4 KB of pointers, an insertion moves little memory.
 # A read of more chunks than this makes all chunks copy-on-write, which takes no time, instead of marking each.
@@ -79,6 +88,11 @@ class KeyIndex:
     def revision_sum(self) -> int:
         """The sum of the packed revisions of all keys. It differs if a key is missing, outdated or revived."""
         return sum(self._sums)
+
+    @property
+    def key_memory_bytes(self) -> int:
+        """The memory of the keys without their values, estimated from a sample."""
+        return self._length * KEY_BYTES + self.estimate_size(b"\0", FROM_KEY).key_bytes
 
     # --- reading -----------------------------------------------------------------------------------
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import accumulate, chain, islice
 from typing import Final
 
@@ -20,7 +20,7 @@ from twistedkv.storage.backend import (
     last_of,
     pack,
 )
-from twistedkv.storage.mvcc.chunks import REVISION, IndexChunk
+from twistedkv.storage.mvcc.chunks import KEY_BYTES, REVISION, IndexChunk
 from twistedkv.storage.mvcc.consistency import MixedStateError
 from twistedkv.storage.mvcc.encoding import encode_rows
 from twistedkv.storage.mvcc.fetching import chunks_of, read_pairs
@@ -34,10 +34,16 @@ PAGE_ROWS: Final = 1_000
 _ENCODING_BYTES: Final = 10  # An encoded pair has at least this many bytes besides its key and value.
 
 
-def load(backend: Backend, limit_bytes: int, chunk_keys: int = CHUNK_KEYS) -> Store:
+def load(
+    backend: Backend, limit_bytes: int, chunk_keys: int = CHUNK_KEYS, cache_beside: Callable[[int], int] | None = None
+) -> Store:
     """Build the store from the live keys in the database, with as many values as the cache takes.
 
     Writes nothing, because the disk may be full, and the start may still be refused.
+
+    Args:
+        cache_beside: called with the memory of the keys so far, and returns a new ``limit_bytes``. It may raise an
+            error to end the loading.
 
     Raises:
         BackendError: the database cannot be read.
@@ -52,10 +58,12 @@ def load(backend: Backend, limit_bytes: int, chunk_keys: int = CHUNK_KEYS) -> St
     index, loaded = KeyIndex(limit_bytes, chunk_keys), -1
     if isinstance(backend, PagedBackend):
         loaded = last_indexed(backend)
-        _load_keys_at(backend, loaded, index)
+        _load_keys_at(backend, loaded, index, cache_beside)
     while loaded < last and (rows := scan_page(backend, loaded + 1, last, PAGE_ROWS).rows):
         replay(index, rows)
         loaded = rows[-1].revision
+        if cache_beside is not None:
+            index.limit_bytes = cache_beside(index.key_memory_bytes)
     return Store(index, revision, compacted)
 
 
@@ -72,15 +80,18 @@ def replay(index: KeyIndex, rows: Sequence[RevisionRow]) -> None:
     index.evict()
 
 
-def _load_keys_at(backend: PagedBackend, last: int, index: KeyIndex) -> None:
+def _load_keys_at(backend: PagedBackend, last: int, index: KeyIndex, cache_beside: Callable[[int], int] | None) -> None:
     """Fill an empty index with the keys at a packed revision, without reading their history."""
     size = index.chunk_keys * 3 // 4  # This leaves room for new keys.
     chunks: list[IndexChunk] = []
-    key = b"\0"
+    key, key_bytes = b"\0", 0
     while True:
         # The lengths must be exact, because quotas add them up.
         columns = exact_columns_at(backend, key, FROM_KEY, last, size * PAGE_CHUNKS)
         chunks += chunks_of(columns, size)
+        if cache_beside is not None:
+            key_bytes += KEY_BYTES * len(columns.keys) + sum(map(len, columns.keys))
+            index.limit_bytes = cache_beside(key_bytes)
         if len(columns.keys) < size * PAGE_CHUNKS:
             break
         key = columns.keys[-1] + b"\0"

@@ -18,6 +18,7 @@ from uuid import uuid4
 
 from sqlalchemy import Connection, delete, insert, select, update
 
+from twistedkv.config.memory import read_memory_limit
 from twistedkv.errors import MustStopError
 from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import Batch, Bucket, DamagedError
@@ -70,6 +71,7 @@ class CommitTracker:
         self._number = 0  # The number of the last transaction that was certainly committed.
         self._kept: deque[_Kept] = deque()
         self._kept_bytes = 0
+        self._memory = read_memory_limit()  # A storage plugin gets only a URL, and no Config.
         self._kept_after = 0  # The batches of all transactions after this one are kept.
         self._attempted: Batch | None = None  # The batch of transaction _number + 1.
         self._answer_lost: Batch | None = None  # A batch that was committed, although the connection was lost.
@@ -114,7 +116,7 @@ class CommitTracker:
         parts = [Batch(list(rows)) for rows in in_slices(batch.rows, _PART_ROWS)]
         self._kept.append(_Kept(self._number, [*parts, Batch([], batch.records, batch.times)], size))
         self._kept_bytes += size
-        while self._kept_bytes > KEPT_BYTES and len(self._kept) > 1:
+        while self._kept_bytes > self._memory.scaled(KEPT_BYTES) and len(self._kept) > 1:
             self._drop_oldest()
 
     def replaced(self) -> None:

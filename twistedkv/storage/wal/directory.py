@@ -6,12 +6,13 @@ import shutil
 from pathlib import Path
 from typing import Final
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.files.private import sync_directory
 from twistedkv.raft.messages import HardState
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.disk import Disk
-from twistedkv.storage.wal.files import WAL, RecoveredLog
+from twistedkv.storage.wal.files import SEGMENT_BYTES, WAL, RecoveredLog
 
 _UNFINISHED: Final = ".new"
 
@@ -19,17 +20,29 @@ _UNFINISHED: Final = ".new"
 class WALDirectory(WALLocation):
     """A WAL on the local disk. For ``skip_damaged_end``, see :meth:`WAL.open`."""
 
-    def __init__(self, path: Path, disk: Disk, keyring: Keyring | None, *, skip_damaged_end: bool = False) -> None:
+    def __init__(
+        self,
+        path: Path,
+        disk: Disk,
+        keyring: Keyring | None,
+        *,
+        skip_damaged_end: bool = False,
+        memory: MemoryLimit = UNLIMITED,
+    ) -> None:
         self.keyring = keyring
         self.path = path
         self._disk = disk
         self._skip_damaged_end = skip_damaged_end
+        self._memory = memory
+        self._segment_bytes = memory.scaled(SEGMENT_BYTES)  # A start reads a whole segment at a time.
 
     def __str__(self) -> str:
         return str(self.path)
 
     def with_keyring(self, keyring: Keyring | None) -> WALDirectory:
-        return WALDirectory(self.path, self._disk, keyring, skip_damaged_end=self._skip_damaged_end)
+        return WALDirectory(
+            self.path, self._disk, keyring, skip_damaged_end=self._skip_damaged_end, memory=self._memory
+        )
 
     def exists(self) -> bool:
         return WAL.exists(self.path)
@@ -41,7 +54,9 @@ class WALDirectory(WALLocation):
         if unfinished.exists():  # A crash has left this directory, and it was never used.
             shutil.rmtree(unfinished)
         try:
-            wal = WAL.create(unfinished, contents.metadata, disk=self._disk, keyring=self.keyring)
+            wal = WAL.create(
+                unfinished, contents.metadata, segment_bytes=self._segment_bytes, disk=self._disk, keyring=self.keyring
+            )
             try:
                 if contents.snapshot.index:
                     wal.save_snapshot(contents.snapshot)
@@ -56,7 +71,22 @@ class WALDirectory(WALLocation):
         sync_directory(self.path.parent, self._disk.sync)
 
     def open(self) -> tuple[WAL, RecoveredLog]:
-        return WAL.open(self.path, disk=self._disk, skip_damaged_end=self._skip_damaged_end, keyring=self.keyring)
+        return self.open_after(0)
+
+    def exceeds_memory(self) -> bool:
+        """Whether the entries may be too large for the memory limit, because they were written under a higher one."""
+        return sum(path.stat().st_size for path in self.path.glob("*.wal")) > self._memory.max_log_bytes
+
+    def open_after(self, index: int) -> tuple[WAL, RecoveredLog]:
+        """Like :meth:`open`, but normal entries up to ``index`` get empty data. They must not be applied or sent."""
+        return WAL.open(
+            self.path,
+            segment_bytes=self._segment_bytes,
+            data_after=index,
+            disk=self._disk,
+            skip_damaged_end=self._skip_damaged_end,
+            keyring=self.keyring,
+        )
 
     def delete(self) -> None:
         """Delete the WAL. After a crash it is either complete or no longer there."""

@@ -173,6 +173,7 @@ class WAL(DurableWAL):
         disk: Disk | None = None,
         nonce: Callable[[], bytes] = lambda: os.urandom(8),
         skip_damaged_end: bool = False,
+        data_after: int = 0,
         keyring: Keyring | None,
     ) -> tuple[WAL, RecoveredLog]:
         """Open an existing WAL and return it with its contents, which are durable even if the last process did not
@@ -180,6 +181,7 @@ class WAL(DurableWAL):
 
         Args:
             skip_damaged_end: treat a corrupt last record like a torn one.
+            data_after: see :class:`~twistedkv.storage.wal.format.WALContents`.
 
         Raises:
             FileNotFoundError: there is no WAL.
@@ -191,7 +193,7 @@ class WAL(DurableWAL):
             raise FileNotFoundError(f"{directory} does not contain a write-ahead log")
         wal = cls(directory, b"", segment_bytes, disk or Disk(), nonce, keyring)
         try:
-            return wal, wal._recover(skip_damaged_end)
+            return wal, wal._recover(skip_damaged_end, data_after)
         except WALDamagedError as error:
             wal._abandon()
             raise WALDamagedError(str(directory / error.name), error.offset, error.reason) from None
@@ -325,14 +327,14 @@ class WAL(DurableWAL):
         add_segment(self._segments, _Segment(name), self._last_index)
         self.bytes_written += used
 
-    def _recover(self, skip_damaged_end: bool) -> RecoveredLog:
+    def _recover(self, skip_damaged_end: bool, data_after: int) -> RecoveredLog:
         self._is_tidy = False
         names = sorted(name for name in map(SegmentName.parse, os.listdir(self._directory)) if name)
         drop_cache(self._directory / str(names[-1]))
         if len(names) > 1 and _is_blank(self._directory / str(names[-1])):
             self._blank = self._directory / str(names.pop())  # The file system renamed it before writing its data.
             _log.warn("{path}: dropping this empty segment of the write-ahead log", path=str(self._blank))
-        recovery = WALRecovery(self._keyring)
+        recovery = WALRecovery(self._keyring, data_after)
         for name in names:
             path = self._directory / str(name)
             recovery.read(name, read_written(path), is_last=name is names[-1], whole=path.read_bytes)

@@ -47,7 +47,7 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import NamedTuple
 from zlib import crc32
@@ -136,6 +136,10 @@ class RecoveredLog:
         """The index of the last entry, or of the snapshot if there is none after it."""
         return self.snapshot.index + len(self.entries)
 
+    def after(self, applied: SnapshotMeta) -> RecoveredLog:
+        """The contents as if the WAL had been truncated at ``applied``, which is its snapshot or one of its entries."""
+        return replace(self, snapshot=applied, entries=self.entries[applied.index - self.snapshot.index :])
+
 
 class SegmentEnd(NamedTuple):
     """Where the records of a segment end."""
@@ -218,9 +222,14 @@ def decode_snapshot(payload: bytes) -> SnapshotMeta:
 
 
 class WALContents:
-    """Rebuilds the contents of a WAL from its records, in their order."""
+    """Rebuilds the contents of a WAL from its records, in their order.
 
-    def __init__(self, keyring: Keyring | None) -> None:
+    Args:
+        data_after: normal entries up to this index get empty data, to save memory. They must not be applied or sent.
+    """
+
+    def __init__(self, keyring: Keyring | None, data_after: int = 0) -> None:
+        self._data_after = data_after
         self.recovered = RecoveredLog()
         self.key_ids: set[str] = set()  # The key IDs of the appends, with an empty string for those without encryption.
         self._keyring = keyring
@@ -307,6 +316,8 @@ class WALContents:
                     raise ValueError(f"entry {index} follows {last}, snapshot at {self.recovered.snapshot.index}")
                 del entries[max(index - base - 1, 0) :]  # Raft §5.3: a conflicting suffix is replaced
                 self._base = base = min(base, index - 1)  # The WAL's beginning may have been in a deleted segment.
+            if index <= self._data_after and _ENTRY_TYPES[kind] is EntryType.NORMAL:
+                data = b""
             entries.append(Entry(entry_term, index, data, _ENTRY_TYPES[kind]))
             highest = max(highest, index)
         if position != len(payload):
@@ -340,8 +351,8 @@ class WALRecovery:
     whether a corrupt last record is an error: see :attr:`SegmentEnd.is_damaged`.
     """
 
-    def __init__(self, keyring: Keyring | None) -> None:
-        self.contents = WALContents(keyring)
+    def __init__(self, keyring: Keyring | None, data_after: int = 0) -> None:
+        self.contents = WALContents(keyring, data_after)
         self.ends: list[SegmentEnd] = []
 
     def read(self, name: SegmentName, data: bytes, is_last: bool, whole: Callable[[], bytes] | None = None) -> None:

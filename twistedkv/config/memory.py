@@ -1,0 +1,126 @@
+"""The memory limit of this process, the sizes that follow from it, and how much memory is left."""
+
+from __future__ import annotations
+
+import resource
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import product
+from pathlib import Path
+from typing import Final, NamedTuple
+
+IDLE_BYTES: Final = 96 << 20  # The memory of an idle member without keys: mostly code, and SQLite's pages.
+BUSY_BYTES: Final = 128 << 20  # The same with the Raft entries that it keeps for its followers.
+FULL_BUFFERS_BYTES: Final = 2 << 30  # Under a lower limit, buffers shrink in proportion.
+
+_MIN_CACHE_BYTES: Final = 1 << 20
+_NO_LIMIT: Final = 1 << 62  # Without a limit, cgroup v1 and macOS report a number near 2**63.
+
+
+class _Controller(NamedTuple):
+    """The files of the memory controller in one version of cgroups."""
+
+    name: str  # The controller's name in /proc/self/cgroup.
+    mount: str
+    limit: str
+    used: tuple[str, ...]  # The lines of memory.stat that count memory which the kernel cannot reclaim.
+
+
+class _Cgroup(NamedTuple):
+    path: Path
+    controller: _Controller
+    limit_bytes: int
+
+
+_CONTROLLERS: Final = (
+    _Controller("", "sys/fs/cgroup", "memory.max", ("anon", "shmem")),
+    _Controller("memory", "sys/fs/cgroup/memory", "memory.limit_in_bytes", ("total_rss", "total_shmem")),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class MemoryLimit:
+    """The most memory that this process may use, and how a member divides it. It is false if there is no limit."""
+
+    size_bytes: int = _NO_LIMIT
+    source: str = ""  # What sets the limit, for messages.
+
+    def __bool__(self) -> bool:
+        return self.size_bytes < _NO_LIMIT
+
+    def __str__(self) -> str:
+        return f"the memory limit of {mib_text(self.size_bytes)} ({self.source})"
+
+    @property
+    def max_key_bytes(self) -> int:
+        """The memory for keys, beyond which a member cannot work even without a value cache."""
+        return max(self.size_bytes - IDLE_BYTES, self.size_bytes // 4)
+
+    @property
+    def max_log_bytes(self) -> int:
+        """The memory for Raft entries at the start, or while another member gets a snapshot."""
+        return self.size_bytes // 4
+
+    def cache_bytes(self, key_bytes: int) -> int:
+        """The room for cached values beside keys that take ``key_bytes``.
+
+        It is only a quarter of the free memory, because a small value takes twice its size, and a member has two
+        caches while it installs a snapshot.
+        """
+        return max((self.size_bytes - BUSY_BYTES - key_bytes) // 4, _MIN_CACHE_BYTES)
+
+    def scaled(self, buffer_bytes: int) -> int:
+        """The size of a buffer under this limit. All buffers shrink by one factor, so their ratios stay the same."""
+        if self.size_bytes >= FULL_BUFFERS_BYTES:
+            return buffer_bytes
+        return buffer_bytes * max(self.size_bytes, BUSY_BYTES) // FULL_BUFFERS_BYTES
+
+
+UNLIMITED: Final = MemoryLimit()
+
+
+def read_memory_limit(root: Path = Path("/")) -> MemoryLimit:
+    """The lowest limit of this process, its cgroup, and the parents of that cgroup."""
+    limits = [UNLIMITED, *(MemoryLimit(cgroup.limit_bytes, "cgroup") for cgroup in _limited_cgroups(root))]
+    for kind, source in ((resource.RLIMIT_AS, "ulimit -v"), (resource.RLIMIT_DATA, "ulimit -d")):
+        soft_bytes, _ = resource.getrlimit(kind)
+        if soft_bytes > 0:  # On Linux, RLIM_INFINITY is -1.
+            limits.append(MemoryLimit(soft_bytes, source))
+    return min(limits, key=lambda limit: limit.size_bytes)
+
+
+def free_memory_bytes(root: Path = Path("/")) -> int | None:
+    """The free memory of the machine or of a cgroup of this process, whichever is least; None if it is unknown."""
+    found = []
+    with suppress(OSError, ValueError, KeyError):
+        found.append(_numbers_in(root / "proc/meminfo")["MemAvailable:"] * 1024)
+    for path, controller, limit_bytes in _limited_cgroups(root):
+        with suppress(OSError, ValueError):
+            used = _numbers_in(path / "memory.stat")
+            found.append(limit_bytes - sum(used.get(name, 0) for name in controller.used))
+    return min(found, default=None)
+
+
+def mib_text(size_bytes: int) -> str:
+    """A size in MiB, the unit in which memory limits are usually set."""
+    return f"{round(size_bytes / (1 << 20), 1):g} MiB"
+
+
+def _limited_cgroups(root: Path) -> list[_Cgroup]:
+    """The cgroups of this process and their parents, if they have a limit and are visible from this container."""
+    found = []
+    with suppress(OSError, ValueError):
+        for line in (root / "proc/self/cgroup").read_text().splitlines():
+            _, names, own_path = line.split(":", 2)
+            own = Path(own_path.lstrip("/"))
+            controllers = [controller for controller in _CONTROLLERS if controller.name in names.split(",")]
+            for controller, group in product(controllers, (own, *own.parents)):
+                path = root / controller.mount / group
+                with suppress(OSError, ValueError):  # Without a limit, the file contains "max".
+                    found.append(_Cgroup(path, controller, int((path / controller.limit).read_text())))
+    return found
+
+
+def _numbers_in(path: Path) -> dict[str, int]:
+    """The numbers in a file whose lines begin with a name and a number."""
+    return {name: int(number) for name, number, *_ in map(str.split, path.read_text().splitlines())}
