@@ -9,8 +9,7 @@ from itertools import product
 from pathlib import Path
 from typing import Final, NamedTuple
 
-IDLE_BYTES: Final = 96 << 20  # The memory of an idle member without keys: mostly code, and SQLite's pages.
-BUSY_BYTES: Final = 128 << 20  # The same with the Raft entries that it keeps for its followers.
+BASE_BYTES: Final = 128 << 20  # The memory of a member without keys: code, SQLite's pages, and recent Raft entries.
 FULL_BUFFERS_BYTES: Final = 2 << 30  # Under a lower limit, buffers shrink in proportion.
 
 _MIN_CACHE_BYTES: Final = 1 << 20
@@ -54,12 +53,17 @@ class MemoryLimit:
     @property
     def max_key_bytes(self) -> int:
         """The memory for keys, beyond which a member cannot work even without a value cache."""
-        return max(self.size_bytes - IDLE_BYTES, self.size_bytes // 4)
+        return max(self.size_bytes - BASE_BYTES, self.size_bytes // 4)
 
     @property
     def max_log_bytes(self) -> int:
         """The memory for Raft entries at the start, or while another member gets a snapshot."""
         return self.size_bytes // 4
+
+    @property
+    def max_read_bytes(self) -> int:
+        """The memory for one read: its response, and the keys and cached values of its range."""
+        return max((self.size_bytes - BASE_BYTES) * 3 // 4, self.size_bytes // 8)
 
     def cache_bytes(self, key_bytes: int) -> int:
         """The room for cached values beside keys that take ``key_bytes``.
@@ -67,13 +71,13 @@ class MemoryLimit:
         It is only a quarter of the free memory, because a small value takes twice its size, and a member has two
         caches while it installs a snapshot.
         """
-        return max((self.size_bytes - BUSY_BYTES - key_bytes) // 4, _MIN_CACHE_BYTES)
+        return max((self.size_bytes - BASE_BYTES - key_bytes) // 4, _MIN_CACHE_BYTES)
 
     def scaled(self, buffer_bytes: int) -> int:
         """The size of a buffer under this limit. All buffers shrink by one factor, so their ratios stay the same."""
         if self.size_bytes >= FULL_BUFFERS_BYTES:
             return buffer_bytes
-        return buffer_bytes * max(self.size_bytes, BUSY_BYTES) // FULL_BUFFERS_BYTES
+        return buffer_bytes * max(self.size_bytes, BASE_BYTES) // FULL_BUFFERS_BYTES
 
 
 UNLIMITED: Final = MemoryLimit()

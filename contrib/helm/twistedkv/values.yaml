@@ -99,6 +99,9 @@ probes:
   liveness: {periodSeconds: 10, failureThreshold: 6, timeoutSeconds: 5}
   readiness: {periodSeconds: 5, failureThreshold: 3, timeoutSeconds: 5}
 
+# To limit a member's memory, add `limits: {memory: 1Gi}`, and request the same amount. The member reads the limit at
+# its start, and sizes its value cache and buffers to fit. All keys stay in memory, so allow 256Mi, plus 300Mi for each
+# million keys of 50 bytes. Values need not fit. See docs/limits.md.
 resources:
   requests: {cpu: 100m, memory: 256Mi}
 # The image runs as any user. OpenShift assigns the IDs, so set runAsUser and fsGroup to null there.

@@ -8,7 +8,8 @@ Only the last phase depends on the client. So a connection gets only a share of 
 If clients that read too slowly fill the whole memory nevertheless, they lose their responses as soon as another read
 needs the room. Small reads have memory of their own, so that they never wait for large ones.
 
-A single read may be larger than any limit. So each limit applies to the sum without the largest item.
+A single read may be larger than any of these limits, so each applies to the sum without the largest item. Only the
+memory limit of the process restricts a single read.
 
 Memory is reserved by an estimate. A v2 listing that turns out larger waits again for the rest. The keys of a lease are
 estimated by those that the member knows, so a follower that is behind may reserve too little. Some reads reserve
@@ -446,12 +447,23 @@ class ReadMemory:
     """
 
     def __init__(self, clock: IReactorTime, memory: MemoryLimit = UNLIMITED) -> None:
+        self._memory = memory
         self.small = ReadPool(clock, lambda: memory.scaled(SMALL_READS_BYTES))
         self.large = ReadPool(clock, lambda: memory.scaled(LARGE_READS_BYTES))
         self.views = MemoryAccount[Call]()
 
     def reserve(self, call: ReadCall, size_bytes: int) -> ReadReservation:
-        """See :meth:`ReadPool.reserve`."""
+        """See :meth:`ReadPool.reserve`.
+
+        Raises:
+            RPCError: the read alone is too large for the memory limit. In a cgroup, it would get the member killed.
+        """
+        if size_bytes > self._memory.max_read_bytes:
+            raise RPCError(
+                Code.RESOURCE_EXHAUSTED,
+                "twistedkv: the response is too large for the member's memory limit; read the range in smaller pages, "
+                "or with `tkv get --stream`",
+            )
         pool = self.small if size_bytes <= SMALL_READ_BYTES else self.large
         return pool.reserve(call, size_bytes)
 

@@ -128,7 +128,7 @@ class WALCompactor:
     def check(self, applied: int, describe: Callable[[], SnapshotMeta]) -> None:
         """Truncate the log if it is too long. Called after each applied batch."""
         has_many = applied - self.raft_log.compacted > 2 * self.catch_up_entries
-        if (has_many or self._applied_bytes > CATCH_UP_BYTES) and not self._dropping:
+        if (has_many or self._applied_bytes > self.memory.scaled(CATCH_UP_BYTES)) and not self._dropping:
             self.trim(applied)
         if self._snapshotting:
             return

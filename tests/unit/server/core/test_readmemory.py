@@ -8,7 +8,8 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.protocols.calls import SlowCall
-from twistedkv.errors import Code, StoppedError
+from twistedkv.config.memory import MemoryLimit
+from twistedkv.errors import Code, RPCError, StoppedError
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.rpc import CallPeer, ServerMethod
 from twistedkv.scheduling.fairness import ConnectionClient
@@ -65,6 +66,12 @@ class ReadMemoryTests(SynchronousTestCase):
         self.assertEqual([runs(first), runs(other), runs(second)], [True, True, False])
         self.pool.release(first)
         self.assertTrue(runs(second))
+
+    def test_memory_limit(self) -> None:
+        """Under a memory limit, fewer reads run at a time, and one that cannot fit is refused."""
+        self.memory = ReadMemory(self.clock, MemoryLimit(256 * MIB))
+        self.assertEqual(self.assertRaises(RPCError, self.reserve, 200 * MIB).code, Code.RESOURCE_EXHAUSTED)
+        self.assertEqual([runs(self.reserve(20 * MIB)) for _ in range(3)], [True, True, False])
 
     def test_many_connections_give_a_client_no_more_turns(self) -> None:
         def connection_of(client: str) -> CallPeer:
