@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 BASE_BYTES: Final = 128 << 20  # The memory of a member without keys: code, SQLite's pages, and recent Raft entries.
+REQUEST_BYTES: Final = 64 << 20  # The value cache leaves at least this much to requests.
 FULL_BUFFERS_BYTES: Final = 2 << 30  # Under a lower limit, buffers shrink in proportion.
 
 _MIN_CACHE_BYTES: Final = 1 << 20
@@ -61,6 +62,11 @@ class MemoryLimit:
         return self.size_bytes // 4
 
     @property
+    def max_write_bytes(self) -> int:
+        """The size of all writes without an answer. Each of them is in memory two to four times."""
+        return self.size_bytes // 16
+
+    @property
     def max_read_bytes(self) -> int:
         """The memory for one read: its response, and the keys and cached values of its range."""
         return max((self.size_bytes - BASE_BYTES) * 3 // 4, self.size_bytes // 8)
@@ -71,7 +77,7 @@ class MemoryLimit:
         It is only a quarter of the free memory, because a small value takes twice its size, and a member has two
         caches while it installs a snapshot.
         """
-        return max((self.size_bytes - BASE_BYTES - key_bytes) // 4, _MIN_CACHE_BYTES)
+        return max((self.size_bytes - BASE_BYTES - REQUEST_BYTES - key_bytes) // 4, _MIN_CACHE_BYTES)
 
     def scaled(self, buffer_bytes: int) -> int:
         """The size of a buffer under this limit. All buffers shrink by one factor, so their ratios stay the same."""

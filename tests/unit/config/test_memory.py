@@ -98,12 +98,12 @@ class SizeTests(SynchronousTestCase):
     def test_default_cache(self):
         """The default follows the limit and the keys, and never exceeds 512 MiB."""
         sizes = [self.config(limit).value_cache_bytes / MIB for limit in (100, 256, 512, 8192)]
-        self.assertEqual(sizes, [1, 32, 96, 512])
-        self.assertEqual(self.config(256).cache_bytes_beside(100 * MIB), 7 * MIB)
+        self.assertEqual(sizes, [1, 16, 80, 512])
+        self.assertEqual(self.config(256).cache_bytes_beside(36 * MIB), 7 * MIB)
 
     def test_explicit_cache(self):
         """A size that a user or a program has set stays as it is."""
-        for size in (0, 32 * MIB, 512 * MIB):
+        for size in (0, 16 * MIB, 512 * MIB):
             self.assertEqual(self.config(256, str(size)).cache_bytes_beside(100 * MIB), size)
         self.assertEqual(replace(self.config(256), value_cache_bytes=64 * MIB).cache_bytes_beside(0), 64 * MIB)
 

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Final
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.raft.log import payload_bytes
 from twistedkv.raft.messages import Entry
 from twistedkv.server.backup.segments import AppliedBatch
@@ -40,7 +41,8 @@ class ShippingBacklog:
             :attr:`limit_bytes`. The thread that writes a segment also has one encoded copy of that segment.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, memory: MemoryLimit = UNLIMITED) -> None:
+        self._memory = memory
         self.size_bytes = 0
         self._batches: list[WaitingBatch] = []
         self._writing = 0  # The number of oldest batches that are being written.
@@ -48,6 +50,11 @@ class ShippingBacklog:
 
     def __bool__(self) -> bool:
         return bool(self._batches)
+
+    @property
+    def _max_bytes(self) -> int:
+        # This shrinks less than other buffers, because an overflow leaves a gap in the backups.
+        return min(MAX_BYTES, self._memory.size_bytes // 8)
 
     @property
     def limit_bytes(self) -> int:
@@ -58,7 +65,7 @@ class ShippingBacklog:
         kept = self._batches[-1:]
         if self._writing:
             kept.append(self._batches[self._writing - 1])
-        return MAX_BYTES + sum(_size_of(batch.entries[-1:]) for batch in kept)
+        return self._max_bytes + sum(_size_of(batch.entries[-1:]) for batch in kept)
 
     @property
     def oldest(self) -> WaitingBatch:
@@ -90,7 +97,7 @@ class ShippingBacklog:
             size_bytes += len(entry.data)
         self._batches.append(WaitingBatch(entries, time_ms, is_exact, revision, size_bytes, self._now_s))
         self.size_bytes += size_bytes
-        if self.size_bytes > MAX_BYTES:
+        if self.size_bytes > self._max_bytes:
             self._drop_oldest()
 
     def forget(self, last: int) -> None:
@@ -116,7 +123,7 @@ class ShippingBacklog:
             self._remove(0, self._writing)
         finally:
             self._writing = 0
-            if self.size_bytes > MAX_BYTES:
+            if self.size_bytes > self._max_bytes:
                 self._drop_oldest()
 
     def _count_for_segment(self, segment_bytes: int, before: int | None) -> int:
@@ -135,7 +142,7 @@ class ShippingBacklog:
         start = self._writing
         newest = len(self._batches) - 1
         since_s = self._batches[start].since_s
-        excess_bytes = self.size_bytes - MAX_BYTES + int(MAX_BYTES * _DROPPED_SHARE)
+        excess_bytes = self.size_bytes - self._max_bytes + int(self._max_bytes * _DROPPED_SHARE)
 
         end = start
         while end < newest and self._batches[end].size_bytes <= excess_bytes:

@@ -22,6 +22,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.errors import KVError
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.periodic import PeriodicTask
@@ -77,12 +78,13 @@ class LogShipper(PeriodicTask, Collector):
     observe_batches: Callable[[Callable[[], None]], Callable[[], None]]
     begin_series: Callable[[], Awaitable[None]]
     check_snapshot: Callable[[], None]
+    memory: MemoryLimit = UNLIMITED
 
     expected_errors = (BackupError, KVError)
 
     def __post_init__(self) -> None:
         super().__init__(self.clock, CHECK_S)
-        self.backlog = ShippingBacklog()
+        self.backlog = ShippingBacklog(self.memory)
         self._noted = 0  # The index of the last entry that was added to the backlog.
         self._due_bytes = 0.0  # A larger backlog is shipped without waiting.
         self._compared_series = ""  # The last series whose segments were compared with the log.
@@ -111,7 +113,7 @@ class LogShipper(PeriodicTask, Collector):
     def tick(self) -> None:
         """Update the values that are too slow to compute in :meth:`_note`."""
         self.backlog.set_time(self.clock.seconds())
-        self._due_bytes = SEGMENT_BYTES * (1 + STEP_IN_SEGMENTS * self._position_in_line())
+        self._due_bytes = self.memory.scaled(SEGMENT_BYTES) * (1 + STEP_IN_SEGMENTS * self._position_in_line())
 
     async def check(self) -> None:
         """Ship what is due. The segments of a series that is new to this process are compared with the log at once."""

@@ -64,6 +64,7 @@ V2_MAX_BYTES: Final = 12 << 20
 
 # The limit on unapplied entries (etcd server/etcdserver/v3_server.go, maxGapBetweenApplyAndCommitIndex).
 _MAX_UNAPPLIED = 5_000
+_LARGE_BYTES: Final = 16 << 10
 _HEADER_TAG: Final = varint(100 << 3 | 2)  # InternalRaftRequest.header
 # These are indexed by the length of the ID.
 _HEADER_STARTS: Final = tuple(_HEADER_TAG + bytes((size + 1, 0x08)) for size in range(11))
@@ -373,6 +374,8 @@ class Proposer:
         decoded: PutRequest | Transaction | None = None,
     ) -> None:
         """Propose a request, in its client's turn; see :meth:`ProposalQueue.add`."""
+        if len(body) > _LARGE_BYTES and self.proposals.memory:
+            decoded = None  # Under a memory limit, decoding it again is better than keeping more copies of its values.
         queues = self.write_queues
         if (queues.contention.was_shared or queues.held_bytes) and queues.takes(waiter):
             queues.add(waiter, len(body), partial(self.propose, body, leading=leading, decoded=decoded))

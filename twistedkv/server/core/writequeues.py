@@ -82,7 +82,8 @@ class WriteQueues:
         queue.writes.append(write)
         self._count(queue, write.size_bytes)
         self._advance(queue)
-        while self.held_bytes > self.memory.scaled(MAX_HELD_BYTES):
+        room_bytes = max(self.memory.max_write_bytes - self.waiters.size_bytes, 0)
+        while self.held_bytes > min(MAX_HELD_BYTES, room_bytes):
             longest = max(self._queues.values(), key=lambda queue: queue.held_bytes)
             self._refuse(longest, longest.writes.pop(), TooManyRequestsError())
 

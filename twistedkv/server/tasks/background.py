@@ -203,6 +203,7 @@ def _shipper(
         observe_batches=member.events.observe_batches,
         begin_series=partial(propose_level, state.applier, requests.proposer, random=random, new_series=True),
         check_snapshot=check_snapshot,
+        memory=member.config.memory,
     )
 
 

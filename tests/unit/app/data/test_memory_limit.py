@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from tests.support.members.repair import SHORT_LOG, Machine, RepairCase
 from twistedkv.app.service import explain
-from twistedkv.config.memory import BASE_BYTES, MemoryLimit
+from twistedkv.config.memory import BASE_BYTES, REQUEST_BYTES, MemoryLimit
 from twistedkv.errors import MustStopError
 from twistedkv.server.tasks.keymemory import KeyMemoryCheck
 
@@ -58,7 +58,7 @@ class MemoryLimitTests(RepairCase):
         """A running member gives its cache the same size as a start with the same keys does."""
         (machine,) = self.cluster(1, {}, in_memory=False)
         store = machine.member.state.applier.store
-        expected = (LIMIT_BYTES - BASE_BYTES - sum(100 + len(key) for key in store.index)) // 4
+        expected = (LIMIT_BYTES - BASE_BYTES - REQUEST_BYTES - sum(100 + len(key) for key in store.index)) // 4
         KeyMemoryCheck(replace(machine.config, memory=MemoryLimit(LIMIT_BYTES)), store, self.reactor).check()
         self.assertAlmostEqual(store.index.limit_bytes, expected, places=-2)
         self.stop(machine)

@@ -7,6 +7,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from twistedkv.config.memory import MemoryLimit
 from twistedkv.raft.messages import Entry
 from twistedkv.server.backup import backlog
 from twistedkv.server.backup.backlog import BATCH_BYTES, ENTRY_BYTES, ShippingBacklog
@@ -33,6 +34,12 @@ class BacklogTests(SynchronousTestCase):
     def write(self, segment_bytes: int = LIMIT_BYTES, before: int | None = None) -> list[int]:
         with self.backlog.writing(segment_bytes, before) as batches:
             return [entry.index for batch in batches for entry in batch.entries]
+
+    def test_memory_limit(self) -> None:
+        """The backlog takes at most an eighth of a memory limit."""
+        self.backlog = ShippingBacklog(MemoryLimit(8 * 3500))
+        self.add(6)
+        self.assertEqual(self.indexes(), [4, 5, 6])
 
     def test_forgetting_frees_memory(self) -> None:
         """Forgetting entries frees their memory, and may end within a batch."""

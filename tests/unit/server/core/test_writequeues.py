@@ -2,6 +2,7 @@
 
 from tests.support.members.membercase import MemberCase
 from tests.support.members.station import RecordedResult
+from twistedkv.config.memory import MemoryLimit
 from twistedkv.errors import RequestTimeoutError, StoppedError, TooManyRequestsError
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
@@ -98,6 +99,13 @@ class WriteQueuesTests(MemberCase):
         self.assertIsInstance(noisy[-1].error, TooManyRequestsError)
         self.assertEqual([each.error for each in others], [None] * 5)
         self.assertEqual(self.proposer.write_queues.held_bytes, 0)
+
+    def test_queued_and_proposed_writes_share_a_sixteenth_of_the_memory_limit(self):
+        self.proposer.write_queues.memory = MemoryLimit(16 * 20 * LARGE)
+        self.share()
+        noisy = [self.put("noisy", LARGE) for _ in range(30)]
+        self.settle()
+        self.assertEqual([result.error is None for result in noisy], [True] * 19 + [False] * 11)
 
     def test_the_line_empties_when_the_others_have_left(self):
         self.station.slow_disk()
