@@ -154,7 +154,8 @@ groups:
         # Fires when the files of the database are larger than its quota, and more than half of them is unused.
         expr: >-
           etcd_mvcc_db_total_size_in_bytes > (etcd_server_quota_backend_bytes > 0)
-          and etcd_mvcc_db_total_size_in_bytes > 2 * twistedkv_database_quota_used_bytes
+          and etcd_mvcc_db_total_size_in_bytes > 2 * etcd_mvcc_db_total_size_in_use_in_bytes
+          and twistedkv_database_quota_used_bytes
         for: 10m
         labels:
           severity: warning

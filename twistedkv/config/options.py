@@ -364,8 +364,8 @@ class Config:
     quota_backend_bytes: int = _limits(
         types.QUOTA,
         "Maximum size of the database. A larger database raises the NOSPACE alarm, and puts are rejected until the "
-        "alarm is disarmed. Dead rows and free space in PostgreSQL and MySQL do not count, nor does SQLite's -wal "
-        "file, so the files can be larger. 0 means 2 GiB; a negative number disables the limit.",
+        "alarm is disarmed. Free space and deleted rows that the database still keeps do not count, so its files can "
+        "be larger. 0 means 2 GiB; a negative number disables the limit.",
         default="0",
     )
     value_cache_bytes: int = _limits(

@@ -105,7 +105,7 @@ class Size(NamedTuple):
 
     total: int
     in_use: int
-    # The part of the total that does not count against the quota, because it grows while another program is reading.
+    # The part of the total that does not count against the quota, such as what grows while another program reads.
     held: int = 0
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from itertools import count
+from itertools import count, islice
 from random import Random
 
 from tests import ROOT
@@ -62,10 +62,13 @@ class FullDatabase(OnDatabase):
         self.assertLess(self.ask(pb.StatusRequest()).dbSizeInUse, QUOTA_BYTES)
         until("the quota is reached", lambda: self.grpc.call(next(requests)).text == NoSpaceError.text)
 
-    def follow_doctor(self):
+    def run_advice(self):
         for command in re.findall("`tkv (.*?)`", self.advice("alarm disarm")):
             ended = self.tkv(*command.split())
             self.assertEqual(ended.status, 0, ended.stderr)
+
+    def follow_doctor(self):
+        self.run_advice()
         self.assertLess(self.ask(pb.StatusRequest()).dbSize, QUOTA_BYTES / 8)
 
     def test_the_commands_of_doctor_free_the_quota(self):
@@ -84,6 +87,22 @@ class FullDatabase(OnDatabase):
         self.fill(keys=2)
         self.follow_doctor()
         self.fill(keys=1_000)
+
+    def test_tombstones_do_not_fill_the_quota(self):
+        """The tombstones of keys with empty values are as large as these were, but leave room for new keys."""
+        self.start_member()
+        puts = (pb.RequestOp(request_put=pb.PutRequest(key=b"k/%0300d" % number)) for number in count())
+        while not self.grpc.call(pb.TxnRequest(success=islice(puts, 128))).code:
+            pass
+        self.ask(pb.DeleteRangeRequest(key=b"k/", range_end=b"k0"))
+        self.run_advice()
+        self.member.restart()
+        self.grpc = self.client(self.member)
+        for number in range(QUOTA_BYTES // 2 // VALUE_BYTES):
+            revision = self.ask(pb.PutRequest(key=b"%d" % number, value=os.urandom(VALUE_BYTES))).header.revision
+        self.ask(pb.CompactionRequest(revision=revision, physical=True))
+        self.assertLess(self.ask(pb.StatusRequest()).dbSizeInUse, 0.6 * QUOTA_BYTES)
+        self.churn(1)
 
     def churn(self, rounds):
         """In each round, write a quarter of the quota to one key, and compact it."""

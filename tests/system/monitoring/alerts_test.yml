@@ -149,10 +149,12 @@ tests:
     input_series:
       - {series: 'etcd_mvcc_db_total_size_in_bytes{job="kv",instance="a"}', values: 1200000000+0x30}
       - {series: 'twistedkv_database_quota_used_bytes{job="kv",instance="a"}', values: 1000000+0x30}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="kv",instance="a"}', values: 1000000+0x30}
       - {series: 'etcd_server_quota_backend_bytes{job="kv",instance="a"}', values: 1000000000+0x30}
       - {series: 'twistedkv_build_info{job="kv",instance="a"}', values: 1+0x30}
       - {series: 'etcd_mvcc_db_total_size_in_bytes{job="kv",instance="b"}', values: 1200000000+0x30}
       - {series: 'twistedkv_database_quota_used_bytes{job="kv",instance="b"}', values: 900000000+0x30}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="kv",instance="b"}', values: 900000000+0x30}
       - {series: 'etcd_server_quota_backend_bytes{job="kv",instance="b"}', values: 1000000000+0x30}
       - {series: 'twistedkv_build_info{job="kv",instance="b"}', values: 1+0x30}
     promql_expr_test:

@@ -38,8 +38,9 @@ def row_bytes(*columns: ColumnElement[bytes]) -> ColumnElement[int]:
 def check_defragmented(connection: Connection, size: Size) -> None:
     """Raise BackendError if VACUUM FULL has copied many dead rows, which it does without a warning."""
     if size.total > _MAX_FACTOR * size.in_use + _EMPTY_BYTES and (oldest := oldest_transaction(connection)):
+        dead = size_text(size.total - size.in_use)
         raise BackendError(
-            f"{dialect_of(connection).display_url}: could not free about {size_text(size.held)} of dead rows, which "
+            f"{dialect_of(connection).display_url}: could not free about {dead} of dead rows, which "
             f"{oldest} may still read; they do not count against the quota. Try again when that transaction has ended"
         )
 

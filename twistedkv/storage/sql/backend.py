@@ -298,6 +298,7 @@ class SQLBackend:
 
     def compact(self, compacted: int, after: int, limit: int) -> tuple[int, int]:
         bound = last_of(compacted)
+        self._usage.compacting()
         with self._connected() as connection:
             self._catch_up(connection, bound)
             with self._transaction(connection):

@@ -7,45 +7,60 @@ needs room for two copies of the database. Instead, a few rows at a time are del
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from sqlalchemy import Connection
 
-from twistedkv.storage.sql.checks.records import read_position
-from twistedkv.storage.sql.schema import dialect_of
-
 STEP_ROWS: Final = 1_000
-MAX_ROW_BYTES: Final = 8 << 10  # Most of a larger row is in pages of its own.
-
-_STOP: Final = (
-    "SELECT max(revision) FROM"
-    " (SELECT revision FROM revisions WHERE revision > ? AND revision <= ? ORDER BY revision LIMIT ?)"
-)
-_ROWS: Final = f"FROM revisions WHERE revision > ? AND revision <= ? AND length(key) + length(value) <= {MAX_ROW_BYTES}"
+MAX_ROW_BYTES: Final = 8 << 10  # Most of a larger row is in pages of its own, so it is left alone.
 
 
-def repack_rows(connection: Connection, after: int) -> int:
-    """Repack the next compacted rows, within a transaction. Returns their last revision, or 0 if there are none."""
+class _Cursor(NamedTuple):
+    table: str
+    key: str  # The columns of the primary key.
+    row_bytes: str
+    after: tuple[object, ...]  # The primary key of the last repacked row.
+
+
+class Repacker:
+    """One pass over the tables that compactions delete from."""
+
+    def __init__(self) -> None:
+        self._cursors = [
+            _Cursor("revisions", "revision", "length(key) + length(value)", (0,)),
+            _Cursor("key_revisions", "key, revision", "length(key)", (b"", 0)),
+        ]
+
+    def step(self, connection: Connection) -> bool:
+        """Repack the next rows, in a transaction without other changes. Returns False if none were left."""
+        if not self._cursors:
+            return False
+        table, key, row_bytes, after = cursor = self._cursors[0]
+        marks = ", ".join("?" * len(after))
+        rows = f"FROM {table} WHERE ({key}) > ({marks})"
+        query = f"SELECT {key} {rows} ORDER BY {key} LIMIT 1 OFFSET {STEP_ROWS - 1}"
+        last = tuple(connection.exec_driver_sql(query, after).first() or ())
+        if last:
+            rows += f" AND ({key}) <= ({marks})"
+        _insert_again(connection, table, f"{rows} AND {row_bytes} <= {MAX_ROW_BYTES}", after + last)
+        self._cursors[:1] = [cursor._replace(after=last)] if last else []
+        return True
+
+
+def _insert_again(connection: Connection, table: str, rows: str, parameters: tuple[object, ...]) -> None:
     execute = connection.exec_driver_sql
-    position = read_position(dialect_of(connection), connection)
-    stop: int | None = execute(_STOP, (after, position, STEP_ROWS)).scalar()
-    if stop is None:
-        return 0
     # A temporary table would need a writable directory.
     if all(database.name != "scratch" for database in execute("PRAGMA database_list").all()):
         execute("ATTACH ':memory:' AS scratch")
     pages_before = _used_pages(connection)
-    execute(f"CREATE TABLE scratch.moved AS SELECT * {_ROWS}", (after, stop))
-    execute(f"DELETE {_ROWS}", (after, stop))
-    execute("INSERT INTO revisions SELECT * FROM scratch.moved")
+    execute(f"CREATE TABLE scratch.moved AS SELECT * {rows}", parameters)
+    execute(f"DELETE {rows}", parameters)
+    execute(f"INSERT INTO {table} SELECT * FROM scratch.moved")
     execute("DROP TABLE scratch.moved")
     if _used_pages(connection) >= pages_before:  # Rows in the middle of a table fill only about 90 % of their pages.
         connection.rollback()
-    return stop
 
 
 def _used_pages(connection: Connection) -> int:
-    pages, free = (
-        connection.exec_driver_sql(f"PRAGMA {name}").scalar_one() for name in ("page_count", "freelist_count")
-    )
-    return int(pages - free)
+    execute = connection.exec_driver_sql
+    return int(execute("PRAGMA page_count").scalar_one() - execute("PRAGMA freelist_count").scalar_one())

@@ -48,9 +48,10 @@ from twistedkv.storage.backend import (
     UnreadableError,
 )
 from twistedkv.storage.sql.checks.files import SQLiteFiles
+from twistedkv.storage.sql.checks.records import read_position
 from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
 from twistedkv.storage.sql.remote.lockretry import LockRetry
-from twistedkv.storage.sql.repacking import repack_rows
+from twistedkv.storage.sql.repacking import Repacker
 from twistedkv.storage.sql.schema import DELETED, key_revisions, metadata, revisions
 from twistedkv.storage.sql.views.sqlite import SQLiteExpressions
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
@@ -130,7 +131,7 @@ class SQLite(SeekingDialect):
         self._warned_bytes = 0  # The size of the -wal file in the last warning.
         self._sync_failed = False
         self._is_vacuumed = False  # Whether erase() has run VACUUM, and now only waits for readers.
-        self._repacked = 0  # The last revision that the current defragmentation has repacked.
+        self._repacker = Repacker()
         self._lock_retry = LockRetry()
 
     def engine(self) -> Engine:
@@ -327,7 +328,8 @@ class SQLite(SeekingDialect):
             for name in ("page_size", "page_count", "freelist_count")
         )
         # The pages include those that are only in the -wal file, which grows for as long as a reader needs it.
-        return Size(pages * page_bytes + wal_bytes, (pages - free) * page_bytes, held=wal_bytes)
+        total, in_use = pages * page_bytes + wal_bytes, (pages - free) * page_bytes
+        return Size(total, in_use, held=total - in_use)
 
     def oldest_transaction(self, connection: Connection) -> str:
         return self._readers()
@@ -337,10 +339,9 @@ class SQLite(SeekingDialect):
         if self._lock_retry.is_pausing() or not self._release_pages(connection):
             return False
         with self.transaction(connection):
-            repacked = repack_rows(connection, self._repacked)
-        if repacked:
-            self._repacked = repacked
-            return False
+            # Without a compaction, no rows were deleted.
+            if read_position(self, connection) and self._repacker.step(connection):
+                return False
         # The file only gets shorter when the -wal file is copied to it, which readers can delay.
         with self._outside_transaction(connection):
             self._checkpoint(connection, "TRUNCATE")
@@ -348,7 +349,7 @@ class SQLite(SeekingDialect):
         is_blocked = kept_bytes > CHECKPOINT_BYTES
         if is_blocked and self._lock_retry.note_in_use():
             return False
-        self._repacked = 0
+        self._repacker = Repacker()
         self._lock_retry.reset()
         if is_blocked:
             raise BackendError(f"{self.display_url}: could not free {kept_bytes >> 20} MB, because {self._obstacle()}")

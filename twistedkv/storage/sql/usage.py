@@ -1,6 +1,6 @@
-"""Estimates how much of a database server's files the store needs.
+"""Estimates how much of a database counts against the quota.
 
-The files also have dead rows, which the server keeps while any transaction may see them, and the free space that these
+A server's files also have dead rows, which it keeps while any transaction may see them, and the free space that these
 leave. The server cannot report either without reading all pages, so the member counts its rows instead: once after it
 has connected, and from then on only those that it adds or deletes. The count is not stored, because an earlier release
 would not update it.
@@ -15,9 +15,11 @@ from typing import Final
 
 from sqlalchemy import BigInteger, ColumnElement, Connection, bindparam, case, func, select
 
-from twistedkv.storage.backend import Batch, Bucket, Size
-from twistedkv.storage.sql.dialect import Dialect
-from twistedkv.storage.sql.schema import buckets, revisions
+from twistedkv.storage.backend import Batch, Bucket, Size, last_of, pack
+from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE
+from twistedkv.storage.sql.checks.records import read_records
+from twistedkv.storage.sql.dialect import Dialect, constant
+from twistedkv.storage.sql.schema import ByteLength, buckets, revisions
 
 COUNT_S: Final = 0.1  # One call stops counting rows after this time.
 # The limits of one query. It is also limited by bytes, because MySQL reads a value to find its length.
@@ -26,13 +28,14 @@ MAX_ROWS: Final = 50_000
 MAX_BYTES: Final = 64 << 20
 # Records change in place, so all of a bucket are counted again. The pause is this many times as long as the count.
 PAUSE_FACTOR: Final = 50
+_MIN_ROW_BYTES: Final = 27  # The space of a tombstone or of its entry without the key, as measured in SQLite.
 
 _revision = revisions.c.revision
 _after, _limit, _counted = (bindparam(name, type_=BigInteger) for name in ("after", "limit", "counted"))
 
 
 class SpaceUsage:
-    """The space of the rows and records. Does nothing unless the dialect sets ``keeps_dead_rows``."""
+    """The space of the rows and records. They are counted only if the dialect sets ``keeps_dead_rows``."""
 
     def __init__(self, dialect: Dialect) -> None:
         self._dialect = dialect
@@ -51,6 +54,11 @@ class SpaceUsage:
         self._records_bytes: dict[Bucket, int] = {}
         self._changed = set(Bucket)
         self._records_due_s = 0.0
+        self._tombstones_bytes: int | None = None
+
+    def compacting(self) -> None:
+        """Note that a compaction may delete the tombstones of the previous one, and leave its own."""
+        self._tombstones_bytes = None
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
@@ -93,12 +101,29 @@ class SpaceUsage:
     def measure(self, connection: Connection, newest: int) -> Size:
         """The size of the files, of which everything is ``held`` that is not known to be needed."""
         size = self._dialect.size(connection)
+        if self._tombstones_bytes is None:
+            self._tombstones_bytes = self._count_tombstones(connection)
         if not self._dialect.keeps_dead_rows:
-            return size
+            return size._replace(held=min(size.held + self._tombstones_bytes, size.total))
         is_complete = self.count_rows(connection, newest)
         self._count_records(connection)
-        needed = min(self._rows_bytes + sum(self._records_bytes.values()), size.total)
-        return Size(size.total, needed if is_complete else size.total, size.total - needed)
+        stored = self._rows_bytes + sum(self._records_bytes.values())
+        needed = max(stored - self._tombstones_bytes, 0)
+        return Size(size.total, min(stored, size.total) if is_complete else size.total, max(size.total - needed, 0))
+
+    def _count_tombstones(self, connection: Connection) -> int:
+        """The space of the tombstones that the last compaction has kept, and that one in progress will keep.
+
+        They must not count against the quota. If small values have filled it, their tombstones fill it again, and only
+        a compaction after another put could delete those.
+        """
+        meta = read_records(self._dialect, connection, Bucket.META)
+        mains = {int(meta[name]) for name in (META_COMPACTED, META_COMPACTION_DONE) if meta.get(name, b"").isdigit()}
+        portable_size = (ByteLength(revisions.c.key) + constant(_MIN_ROW_BYTES)) * constant(2)
+        total = func.sum(self._row_size if self._dialect.keeps_dead_rows else portable_size)
+        query = select(total).where(revisions.c.version == constant(0))
+        sizes = (connection.scalar(query.where(_revision.between(pack(main), last_of(main)))) for main in mains)
+        return sum(int(size or 0) for size in sizes)
 
     def _counted_bytes(
         self, connection: Connection, rows: ColumnElement[bool], parameters: Mapping[str, object]
