@@ -352,7 +352,7 @@ def explain(error: BaseException) -> str:
         return explain_port(error)
     if isinstance(error, MemoryError):
         return (
-            f"out of memory: the keys, cached values and open requests do not fit in "
+            f"out of memory: the keys, cached values, open requests and WAL entries to replay do not fit in "
             f"{read_memory_limit() or 'the memory of this machine'}; provide more memory, or lower --value-cache-bytes"
         )
     text = one_line(error) + ownership_advice(error.__cause__ or error)

@@ -13,11 +13,11 @@ from typing import Any
 
 from twistedkv.api.access import when_permitted
 from twistedkv.api.services.reader import ReadRunner
-from twistedkv.errors import TooManyOpsError
+from twistedkv.errors import Code, RPCError, TooManyOpsError
 from twistedkv.pb.encode import HeaderEncoder, prefixed
 from twistedkv.pb.methods import COMPACT, DELETE_RANGE, PUT, RANGE, TXN
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
-from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
+from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.quotas.inflight import WriteWaiter
 from twistedkv.quotas.prefixes import PrefixLimits
@@ -32,6 +32,7 @@ from twistedkv.state.auth.caller import header_of
 from twistedkv.state.oldreads import nest, reads_old_revision, unnest
 from twistedkv.state.operations import (
     MAX_RANGES,
+    Operation,
     Transaction,
     check_delete,
     check_lengths,
@@ -45,12 +46,17 @@ from twistedkv.state.operations import (
 )
 from twistedkv.state.responses import ApplyResult
 from twistedkv.state.txn import ranges_read
+from twistedkv.storage.mvcc.index import KeyIndex
 
 # Tags of InternalRaftRequest's fields. The request's message is written to the log as received, without encoding it
 # again. It is decoded as part of the log entry, where it is one level deeper: protobuf decodes only a limited number of
 # levels, and an entry that has more would stop all members.
 _PUT, _DELETE, _TXN, _COMPACTION = b"\x22", b"\x2a", b"\x32", b"\x3a"
 _LARGE_TXN_BYTES = 32 << 10  # A larger transaction may have so many operations that decoding them would take too long.
+_TOO_LARGE = (
+    "twistedkv: the response would be too large for the member's memory limit, so nothing was changed; use smaller "
+    "ranges, or delete without the previous values"
+)
 
 
 @dataclass(kw_only=True, eq=False)
@@ -115,7 +121,19 @@ class KVService:
         request = InternalRaftRequest.FromString(body).delete_range
         check_delete(request)
         check = partial(self._checks.delete, call.caller, request)
-        when_permitted(self.reads, call, check, partial(self.proposer.propose, body + header_of(call.caller), call))
+        when_permitted(self.reads, call, check, partial(self._propose_delete, call, body, request))
+
+    def _propose_delete(self, call: Call, body: bytes, request: DeleteRangeRequest) -> None:
+        if self._admits_response(call, request):
+            self.proposer.propose(body + header_of(call.caller), call)
+
+    def _admits_response(self, call: Call, request: Operation) -> bool:
+        """Whether the response to a write fits in the memory limit. If not, the call fails."""
+        limit = self.reader.memory.limit
+        if limit and _response_bytes(self.applier.store.index, request) > limit.max_read_bytes:
+            call.fail(RPCError(Code.RESOURCE_EXHAUSTED, _TOO_LARGE))
+            return False
+        return True
 
     def txn(self, call: Call) -> None:
         """KV.Txn. A transaction without writes is handled like a range."""
@@ -146,6 +164,8 @@ class KVService:
             self._when_readable(call, self._answer_txn, request)
 
     def _propose_txn(self, call: Call, body: bytes, request: Transaction) -> None:
+        if not self._admits_response(call, request):
+            return
         waiter: WriteWaiter = call
         decoded: Transaction | None = request
         if reads_old_revision(request):
@@ -211,6 +231,17 @@ class KVService:
         else:
             parts = yield from result.body
             call.reply_parts([self.header.field(result.revision, self.node.term), *parts])
+
+
+def _response_bytes(index: KeyIndex, request: Operation) -> int:
+    """The approximate size of the values that an operation returns from ranges of keys."""
+    if isinstance(request, Transaction):
+        return max(sum(_response_bytes(index, op) for op in branch) for branch in (request.success, request.failure))
+    if isinstance(request, DeleteRangeRequest) and request.prev_kv:
+        return index.estimate_size(request.key, request.range_end).value_bytes
+    if isinstance(request, RangeRequest) and not (request.count_only or request.keys_only):
+        return index.estimate_size(request.key, request.range_end, max(request.limit, 0)).value_bytes
+    return 0
 
 
 class _Unnesting:

@@ -171,6 +171,12 @@ class StorageService(Service):
         recovered = await self._adapt_wal(loaded, open_wal)
         if is_partial and applied.index:
             recovered = recovered.after(applied)
+            _log.warn(
+                "the WAL is too large for {limit}, so its entries up to index {index} were not loaded; a member or a "
+                "backup that lacks some of them gets a snapshot instead",
+                limit=str(config.memory),
+                index=applied.index,
+            )
         _log_cache_size(config, loaded.store.index)
         identity = Metadata.FromString(recovered.metadata)
         self.contents = MemberStorage(

@@ -447,7 +447,7 @@ class ReadMemory:
     """
 
     def __init__(self, clock: IReactorTime, memory: MemoryLimit = UNLIMITED) -> None:
-        self._memory = memory
+        self.limit = memory
         self.small = ReadPool(clock, lambda: memory.scaled(SMALL_READS_BYTES))
         self.large = ReadPool(clock, lambda: memory.scaled(LARGE_READS_BYTES))
         self.views = MemoryAccount[Call]()
@@ -458,7 +458,7 @@ class ReadMemory:
         Raises:
             RPCError: the read alone is too large for the memory limit. In a cgroup, it would get the member killed.
         """
-        if size_bytes > self._memory.max_read_bytes:
+        if size_bytes > self.limit.max_read_bytes:
             raise RPCError(
                 Code.RESOURCE_EXHAUSTED,
                 "twistedkv: the response is too large for the member's memory limit; read the range in smaller pages, "

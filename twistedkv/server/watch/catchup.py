@@ -17,9 +17,11 @@ from twistedkv.state.watch.events import EventList
 from twistedkv.state.watch.groups import Watch, WatchGroup, WatchGroups
 from twistedkv.state.watch.recent import RecentChanges, release
 from twistedkv.storage.backend import BackendError
+from twistedkv.storage.mvcc.chunks import EvictedValue
 from twistedkv.storage.mvcc.store import Store
 
 RETRY_S = 1.0  # The delay before a retry after reading the database has failed.
+_TOO_LARGE = "twistedkv: the previous values are too large for the member's memory limit; watch without them"
 
 # When clients reconnect, each round would read the same rows for the watches that came during the last one. So while
 # this many keep arriving, the next read waits for more, but only a few times.
@@ -178,6 +180,8 @@ class CatchUpGroup:
         feed, compacted = self._feed, batch.compacted
         if not self._from_memory:
             yield from release(batch.change_sets, self._budget)
+        if feed.delivery.memory:
+            yield from self._refuse_too_large(first, found)
         if lacking := [events for events in found.values() if events.lacks_previous]:
             self._let_go()  # Synced watches never wait for the database.
             compacted = max(compacted, (yield from self._history.fetch_previous(lacking)))
@@ -195,6 +199,26 @@ class CatchUpGroup:
             if self._budget.spend(1 if watch.behind else 3):
                 yield
         return batch.last
+
+    def _refuse_too_large(self, first: int, found: dict[WatchGroup, EventList]) -> Steps[None]:
+        """End the watches whose previous pairs exceed the memory limit, and remove their events from ``found``.
+
+        A batch has whole revisions, and one revision can delete more values than the memory holds.
+        """
+        room_bytes = self._feed.delivery.memory.max_read_bytes
+        for group, events in [(group, events) for group, events in found.items() if events.lacks_previous]:
+            size_bytes = 0
+            for change in events.changes:
+                size_bytes += change.previous.value_bytes if isinstance(change.previous, EvictedValue) else 0
+                if self._budget.spend(1):
+                    yield
+            if size_bytes <= room_bytes:
+                room_bytes -= size_bytes
+                continue
+            for watch in list(group.watches):
+                if first <= watch.position <= events.revisions[-1]:
+                    watch.refuse(_TOO_LARGE)
+            yield from found.pop(group).release(self._budget)
 
     def _choose_first(self) -> Steps[int]:
         """The revision at which the next batch begins, or 0. Removes the watches that this group cannot serve.

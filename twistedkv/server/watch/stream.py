@@ -65,6 +65,9 @@ class StreamWatch(Watch):
             return True
         return False
 
+    def refuse(self, reason: str) -> None:
+        self.stream.cancel(self.id, reason)
+
     def compacted(self, revision: int) -> None:
         self.stream.cancel_compacted(self, revision)
 
@@ -159,11 +162,11 @@ class WatchStream:
         if request.progress_notify and self._timer is None:
             self._timer = hub.after_progress_interval(self._on_timer)
 
-    def cancel(self, watch_id: int) -> None:
+    def cancel(self, watch_id: int, reason: str = "") -> None:
         """Cancel a watch and confirm it. An unknown id gets no response, as in etcd."""
         watch = self._watches.get(watch_id)
         if watch is not None:
-            self._end(watch)
+            self._end(watch, reason)
             self._feed.dispatch()  # The watch may have delayed a progress notice.
 
     def check_permissions(self) -> Steps[None]:

@@ -45,6 +45,9 @@ class Watch(ABC):
     def park(self) -> None:  # noqa: B027 - a watch that accepts everything has nothing to do here
         """Called when the watch is behind and accepts nothing. It must call ``WatchFeed.unpark`` when that changes."""
 
+    def refuse(self, reason: str) -> None:  # noqa: B027 - only a watch with prev_kv needs it
+        """End a watch with ``prev_kv``, whose next events cannot be sent."""
+
     @abstractmethod
     def deliver(self, batch: int, events: EventList, start: int, responses: list[EncodedResponse]) -> bool:
         """Take all events from position ``start`` on, or none. Returns whether it has taken them."""

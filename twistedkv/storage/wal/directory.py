@@ -75,7 +75,9 @@ class WALDirectory(WALLocation):
 
     def exceeds_memory(self) -> bool:
         """Whether the entries may be too large for the memory limit, because they were written under a higher one."""
-        return sum(path.stat().st_size for path in self.path.glob("*.wal")) > self._memory.max_log_bytes
+        # The first and the last segment are partly unused, and another may fill while the WAL is being truncated.
+        usual_bytes = self._memory.max_log_bytes + 3 * self._segment_bytes
+        return sum(path.stat().st_size for path in self.path.glob("*.wal")) > usual_bytes
 
     def open_after(self, index: int) -> tuple[WAL, RecoveredLog]:
         """Like :meth:`open`, but normal entries up to ``index`` get empty data. They must not be applied or sent."""

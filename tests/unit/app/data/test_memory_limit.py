@@ -10,7 +10,8 @@ from twistedkv.config.memory import BASE_BYTES, REQUEST_BYTES, MemoryLimit
 from twistedkv.errors import MustStopError
 from twistedkv.server.tasks.keymemory import KeyMemoryCheck
 
-LIMIT_BYTES = 200 << 20  # A single WAL segment of the full size exceeds its share of this limit.
+LIMIT_BYTES = 200 << 20
+LOW_LIMIT_BYTES = 160 << 20  # A single WAL segment of the full size exceeds its share of this limit.
 
 
 class MemoryLimitTests(RepairCase):
@@ -28,7 +29,7 @@ class MemoryLimitTests(RepairCase):
         self.put(3)
         self.stop(machine)
         machine.file.write_bytes(outdated)
-        self.start(machine)
+        self.start(machine, LOW_LIMIT_BYTES)
         self.assert_whole()
         self.assertEqual(machine.member.wal.node.log.compacted, applied)
 
@@ -38,7 +39,7 @@ class MemoryLimitTests(RepairCase):
             machine = self.cluster(size, options, in_memory=False)[0]
             self.stop(machine)
             machine.file.unlink()
-            self.start(machine)
+            self.start(machine, LOW_LIMIT_BYTES)
             self.assert_whole()
             for machine in self.machines:
                 self.stop(machine)

@@ -6,6 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember
 from tests.support.protocols.calls import NarrowCall, RecordedCall
+from twistedkv.config.memory import MemoryLimit
 from twistedkv.errors import Code
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.server.persistence import database
@@ -57,6 +58,43 @@ class BacklogTests(WatchCase):
         self.assertEqual(oldest.error.code, Code.UNAVAILABLE)
         self.assertEqual([call.done for call in [reading, *others]], [False] * 4)
         self.assertEqual(self.member.hub.watchers, 4)
+
+
+class MemoryLimitTests(WatchCase):
+    """A deletion of three values, where a response has room for two."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        limit = MemoryLimit(20 * len(VALUE))
+        self.member.hub.delivery.memory = self.member.member.requests.read_memory.limit = limit
+        for key in (b"a", b"b", b"c"):
+            self.put(key)
+        self.member.store.index.limit_bytes = 0
+        self.member.store.index.evict()
+
+    def test_only_the_watch_with_too_many_previous_values_is_canceled(self) -> None:
+        """Watches for fewer of them, or for none, get their events."""
+        wanted = (b"d", True), (b"c", True), (b"d", False)
+        calls = [self.watch(b"a", range_end=end, prev_kv=prev_kv) for end, prev_kv in wanted]
+        self.member.answer("DeleteRange", pb.DeleteRangeRequest(key=b"a", range_end=b"d"))
+        self.member.turn()
+        responses = [pb.WatchResponse.FromString(call.sent[-1]) for call in calls]
+        found = [(response.canceled, len(response.events)) for response in responses]
+        self.assertEqual(found, [(True, 0), (False, 2), (False, 3)])
+        self.assertEqual(responses[1].events[1].prev_kv.value, VALUE)
+
+    def test_a_write_that_returns_too_much_is_refused(self) -> None:
+        """It changes nothing, and a smaller one succeeds."""
+        delete = pb.DeleteRangeRequest(key=b"a", range_end=b"d", prev_kv=True)
+        read_and_put = [{"request_range": {"key": b"a", "range_end": b"d"}}, {"request_put": {"key": b"x"}}]
+        for name, request in (
+            ("DeleteRange", delete),
+            ("Txn", pb.TxnRequest(success=[{"request_delete_range": delete}])),
+            ("Txn", pb.TxnRequest(success=read_and_put)),
+        ):
+            self.assertEqual(self.member.call(name, request).error.code, Code.RESOURCE_EXHAUSTED)
+        delete.range_end = b"c"
+        self.assertEqual(len(self.member.answer("DeleteRange", delete).prev_kvs), 2)
 
 
 class MissingRowTests(WatchCase):

@@ -68,6 +68,14 @@ class RecoveryTests(SynchronousTestCase):
         recovered = recover((1, [prologue(), append(1, 3)]), (4, [prologue(), append(4, 1), snapshot(2)]))
         self.assertEqual((recovered.metadata, recovered.snapshot.index, recovered.entries), (b"meta", 2, entries(3, 2)))
 
+    def test_data_of_applied_entries_is_left_out(self) -> None:
+        """Only the entries after the applied index keep their data, and only they remain after it."""
+        recovery, name = WALRecovery(keyring=None, data_after=2), SegmentName(0, 1)
+        recovery.read(name, segment(name, prologue(), append(1, 4)), is_last=True)
+        recovered = recovery.finish()
+        self.assertEqual([entry.data for entry in recovered.entries[:2]], [b"", b""])
+        self.assertEqual(recovered.after(SnapshotMeta(2, 1)).entries, entries(3, 2))
+
     def test_entries_that_a_snapshot_has_replaced(self) -> None:
         """The next segment shows that they are gone if the segment with the snapshot's index has been deleted."""
         recovered = recover((5, [prologue(), append(5, 3), snapshot(3)]), (4, [prologue(snapshot=3), append(4, 1)]))
