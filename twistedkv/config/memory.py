@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import resource
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import product
@@ -91,6 +90,8 @@ UNLIMITED: Final = MemoryLimit()
 
 def read_memory_limit(root: Path = Path("/")) -> MemoryLimit:
     """The lowest limit of this process, its cgroup, and the parents of that cgroup."""
+    import resource  # Windows lacks it, but must get as far as the message that a member cannot run there.
+
     limits = [UNLIMITED, *(MemoryLimit(cgroup.limit_bytes, "cgroup") for cgroup in _limited_cgroups(root))]
     for kind, source in ((resource.RLIMIT_AS, "ulimit -v"), (resource.RLIMIT_DATA, "ulimit -d")):
         soft_bytes, _ = resource.getrlimit(kind)
