@@ -321,8 +321,7 @@ class OptionTests(LifecycleCase):
         self.assertEqual([kv.value for kv in self.state(client).kvs], [b"9"])
         server.stop()
         rows = rows_of(server.directory / "data" / "twistedkv.db")
-        # What the compact revision itself made superfluous stays until the next compaction.
-        self.assertEqual([(row.revision, row.value) for row in rows], [(10, b"8"), (11, b"9")])
+        self.assertEqual([(row.revision, row.value) for row in rows], [(11, b"9")])
 
     def test_monitoring_port_and_unsafe_no_fsync(self) -> None:
         """--listen-metrics-urls serves only metrics and health, and no CORS headers. With --unsafe-no-fsync, the member

@@ -11,8 +11,17 @@ from typing import Final, NamedTuple
 
 from sqlalchemy import Connection
 
+from twistedkv.storage.sql.usage import MIN_ROW_BYTES
+
 STEP_ROWS: Final = 1_000
 MAX_ROW_BYTES: Final = 8 << 10  # Most of a larger row is in pages of its own, so it is left alone.
+MEASURED_ROWS: Final = 20_000  # One step measures this many rows, which is much faster than repacking them.
+PACKED_SHARE: Final = 0.88  # If the rows fill this share of their pages, repacking cannot free much.
+
+_MEASURE: Final = (
+    f"SELECT count(*), max(revision), total(size) FROM (SELECT revision, 2 * (length(key) + {MIN_ROW_BYTES})"
+    " + length(value) AS size FROM revisions WHERE revision > ? ORDER BY revision LIMIT ?)"
+)
 
 
 class _Cursor(NamedTuple):
@@ -26,13 +35,18 @@ class Repacker:
     """One pass over the tables that compactions delete from."""
 
     def __init__(self) -> None:
+        self._measured: int | None = 0  # The last revision measured; None after all of them.
+        self._rows_bytes = 0.0
         self._cursors = [
             _Cursor("revisions", "revision", "length(key) + length(value)", (0,)),
             _Cursor("key_revisions", "key, revision", "length(key)", (b"", 0)),
         ]
 
     def step(self, connection: Connection) -> bool:
-        """Repack the next rows, in a transaction without other changes. Returns False if none were left."""
+        """Measure or repack the next rows, in a transaction without other changes. Returns False if none were left."""
+        if self._measured is not None:
+            self._measure(connection)
+            return True
         if not self._cursors:
             return False
         table, key, row_bytes, after = cursor = self._cursors[0]
@@ -45,6 +59,15 @@ class Repacker:
         _insert_again(connection, table, f"{rows} AND {row_bytes} <= {MAX_ROW_BYTES}", after + last)
         self._cursors[:1] = [cursor._replace(after=last)] if last else []
         return True
+
+    def _measure(self, connection: Connection) -> None:
+        rows, self._measured, size_bytes = connection.exec_driver_sql(_MEASURE, (self._measured, MEASURED_ROWS)).one()
+        self._rows_bytes += size_bytes
+        if rows < MEASURED_ROWS:
+            self._measured = None
+            page_bytes = connection.exec_driver_sql("PRAGMA page_size").scalar_one()
+            if self._rows_bytes >= PACKED_SHARE * _used_pages(connection) * page_bytes:
+                self._cursors.clear()
 
 
 def _insert_again(connection: Connection, table: str, rows: str, parameters: tuple[object, ...]) -> None:

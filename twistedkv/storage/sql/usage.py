@@ -28,7 +28,7 @@ MAX_ROWS: Final = 50_000
 MAX_BYTES: Final = 64 << 20
 # Records change in place, so all of a bucket are counted again. The pause is this many times as long as the count.
 PAUSE_FACTOR: Final = 50
-_MIN_ROW_BYTES: Final = 27  # The space of a tombstone or of its entry without the key, as measured in SQLite.
+MIN_ROW_BYTES: Final = 27  # The space of a row or of its entry without key and value, as measured in SQLite.
 
 _revision = revisions.c.revision
 _after, _limit, _counted = (bindparam(name, type_=BigInteger) for name in ("after", "limit", "counted"))
@@ -119,7 +119,7 @@ class SpaceUsage:
         """
         meta = read_records(self._dialect, connection, Bucket.META)
         mains = {int(meta[name]) for name in (META_COMPACTED, META_COMPACTION_DONE) if meta.get(name, b"").isdigit()}
-        portable_size = (ByteLength(revisions.c.key) + constant(_MIN_ROW_BYTES)) * constant(2)
+        portable_size = (ByteLength(revisions.c.key) + constant(MIN_ROW_BYTES)) * constant(2)
         total = func.sum(self._row_size if self._dialect.keeps_dead_rows else portable_size)
         query = select(total).where(revisions.c.version == constant(0))
         sizes = (connection.scalar(query.where(_revision.between(pack(main), last_of(main)))) for main in mains)
