@@ -76,6 +76,7 @@ class LogInStorageTests(LogInStorageCase):
         (member,) = self.start(TwistedkvProcess, options=self.options()[1:], plaintext=True)
         for value in (b"1", b"2"):
             self.put(member, b"key", value)
+        member.restart()  # Otherwise the replaced value would come from the cache.
         client, old = self.client(member), pb.RangeRequest(key=b"key", revision=2)
         self.assertEqual(client.call(old).code, 0)
         self.database.stop()
