@@ -27,6 +27,7 @@ OWN = {  # The metrics that only twistedkv has, on a member without TLS and peer
     "twistedkv_auto_compaction_retention",
     "twistedkv_build_info",
     "twistedkv_database_backlog_bytes",
+    "twistedkv_database_quota_used_bytes",
     "twistedkv_port_exposed",
     "twistedkv_quota_refused_total",
     "twistedkv_quota_warned_total",

@@ -5,9 +5,12 @@ from __future__ import annotations
 from tests.support.load.crash import FAST_ELECTION
 from tests.support.servers.portoptions import PortOptionsCase
 from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.production import QUOTAS
 
 
 class PortOptionsTests(PortOptionsCase):
+    not_preset = (QUOTAS,)  # They would be set through the gateway, which is disabled.
+
     def test_options_apply_with_and_without_a_quorum(self) -> None:
         cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=FAST_ELECTION, secure=False)
         member = cluster.members[0]
