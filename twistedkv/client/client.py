@@ -381,11 +381,12 @@ class Client:
         Args:
             lease: the lock is lost when this lease ends. By default, the lock has a lease of its own while it is held.
             ttl_s: the TTL of the lock's own lease, which is how long the lock remains if this program crashes.
-            timeout_s: how long to wait for the lock before raising ``TimeoutError``; None means no limit.
+            timeout_s: how long to wait for the lock before raising ``TimeoutError``; None means no limit. With 0, only
+                a free lock is acquired.
         """
         timeout_s = None if timeout_s is None else in_seconds(timeout_s)
-        if timeout_s is not None and timeout_s <= 0:
-            raise ValueError("timeout_s must be above 0, because even a free lock takes a request")
+        if timeout_s is not None and timeout_s < 0:
+            raise ValueError("timeout_s must not be negative; None means no limit")
         if lease is None:
             return LeasedLock(self.channel, as_bytes(name), checked_ttl(ttl_s), timeout_s)
         return Lock(self.channel, as_bytes(name), granted_id(lease), lease, timeout_s)

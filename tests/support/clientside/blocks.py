@@ -11,6 +11,8 @@ BLOCKS = {
     "lease": lambda kv, lease: kv.lease(TTL_S),
     "lock": lambda kv, lease: kv.lock("job", ttl_s=TTL_S),
     "lock with a lease": lambda kv, lease: kv.lock("job", lease),
+    "free lock": lambda kv, lease: kv.lock("job", ttl_s=TTL_S, timeout_s=0),
+    "free lock with a lease": lambda kv, lease: kv.lock("job", lease, timeout_s=0),
     "leading": lambda kv, lease: kv.leading("boss", "me", TTL_S),
     "registered key": lambda kv, lease: kv.register("workers/7", "here", TTL_S),
     "registered instance": lambda kv, lease: kv.register(Instance("web", "10.0.0.5:80"), ttl_s=TTL_S),

@@ -13,6 +13,7 @@ if sys.argv[2] == "gevent":
 import asyncio
 import signal
 from contextlib import suppress
+from contextvars import Context
 from itertools import count, cycle
 from random import Random
 from threading import Thread
@@ -44,12 +45,13 @@ def report_unraisable(unraisable):
         sys.__unraisablehook__(unraisable)
 
 
-def check(what):
+def check(what, expected=0):
+    """Wait until there are as many keys as expected, and no leases besides that of this program."""
     deadline_s = monotonic() + HANG_S
     while True:
-        leases = len(kv.call(LEASE_LEASES, LeaseLeasesRequest()).leases) - 1  # One is that of this program.
+        leases = len(kv.call(LEASE_LEASES, LeaseLeasesRequest()).leases) - 1
         keys = kv.get_prefix("")
-        if not (leases or keys):
+        if not leases and len(keys) == expected:
             return
         assert monotonic() < deadline_s, (what, leases, keys)
 
@@ -59,7 +61,11 @@ def use(block):
         pass
 
 
-def at_step(step, block):
+def try_in_vain(lock):
+    assert lock.acquire(False) is False
+
+
+def at_step(step, block, use=use):
     """Raise an exception at one of the points where Python runs signal handlers: where a call begins or has ended."""
     steps = count()
 
@@ -85,6 +91,14 @@ def at_every_step(lease):
             check((name, step))
             if not was_running:
                 break
+    with kv.lock("job", lease) as holder:
+        for lock in holder, kv.lock("job", lease), kv.lock("job", ttl_s=TTL_S):
+            for step in count():
+                was_running = Context().run(at_step, step, lock, try_in_vain)  # The context makes it another caller.
+                check(("try", step), 1)
+                assert kv.txn([holder.held]), step
+                if not was_running:
+                    break
     return len(kept)
 
 

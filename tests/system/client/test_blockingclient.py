@@ -239,6 +239,20 @@ class BlockingClientTests(ServerCase):
             self.assertGreater(second.revision, 0)
         self.assertEqual(self.kv.get_prefix("job/"), [])
 
+    def test_threads_share_a_lock(self) -> None:
+        """A thread whose own acquire has failed cannot release the lock, but one that it is handed to can."""
+        with self.kv.lease(60) as lease, ThreadPoolExecutor(1) as other:
+            for lock in self.kv.lock("job"), self.kv.lock("job", lease):
+                with lock:
+                    self.assertIs(other.submit(lock.acquire, blocking=False).result(), False)
+                    self.assertIsInstance(other.submit(lock.release).exception(), RuntimeError)
+                    self.assertIsInstance(other.submit(lock.acquire, 0.01).exception(), TimeoutError)
+                    self.assertIsInstance(other.submit(lock.release).exception(), RuntimeError)
+                    self.assertTrue(self.kv.txn([lock.held]))
+                self.assertIs(lock.acquire(0), True)
+                other.submit(lock.release).result()
+                self.assertEqual(self.kv.count("job/"), 0)
+
     def test_mirror_starts_when_it_is_read(self) -> None:
         """A mirror starts when it is first read. Its callback may use the client."""
         copied: SimpleQueue[int] = SimpleQueue()

@@ -1,7 +1,9 @@
 """A caller that is cancelled leaves no key, lease or watch behind."""
 
 import asyncio
-from itertools import count
+import contextlib
+from functools import partial
+from itertools import count, product
 
 from twisted.internet.defer import CancelledError, Deferred
 
@@ -29,6 +31,9 @@ CALLS = {
     "grant": lambda kv, lease: then((own := kv.lease(TTL_S)).grant(), own.revoke),
     "acquire": lambda kv, lease: then((lock := kv.lock("job", ttl_s=TTL_S)).acquire(), lock.release),
     "acquire with a lease": lambda kv, lease: then((lock := kv.lock("job", lease)).acquire(), lock.release),
+    "try": lambda kv, lease: then((lock := kv.lock("job", ttl_s=TTL_S)).acquire(False), lock.release),
+    "try with a lease": lambda kv, lease: then((lock := kv.lock("job", lease)).acquire(blocking=False), lock.release),
+    "acquire with a timeout": lambda kv, lease: then((lock := kv.lock("job", lease)).acquire(60), lock.release),
     "campaign": lambda kv, lease: then((election := kv.election("boss", lease)).campaign("me"), election.resign),
 }
 JOBS = CALLS | {name: lambda kv, lease, make=make: use(make(kv, lease)) for name, make in BLOCKS.items()}
@@ -133,6 +138,46 @@ class CancellationTests(MemoryClusterCase):
         self.failureResultOf(waiting, CancelledError)
         self.assertTrue(self.run_now(self.kv.txn([lock.held])))
         self.run_now(lock.__aexit__())
+
+    def test_failing_try_is_cancelled_at_every_step(self):
+        """The holder keeps the lock, even if the task shares its object or lease, and releases in ``finally``."""
+
+        async def try_lock(lock, argument, *_):
+            try:
+                with contextlib.suppress(TimeoutError):
+                    self.assertFalse(await asyncio.create_task(lock.acquire(argument)))
+            finally:
+                lock.release().addErrback(lambda failure: failure.trap(RuntimeError))
+
+        async def cancel_all(holder):
+            before = self.held()
+            for lock, argument in product((holder, self.kv.lock("job"), self.kv.lock("job", self.lease)), (False, 0)):
+                for step in count():
+                    was_running = await self.cancel_task_at(step, partial(try_lock, lock, argument))
+                    self.assertEqual((self.held(), holder.is_held), (before, True), step)
+                    if not was_running:
+                        break
+
+        for holder in self.kv.lock("job"), self.kv.lock("job", self.lease):
+            self.run_now(holder.acquire())
+            asyncio.run(cancel_all(holder))
+            self.run_now(holder.release())
+
+    def test_holder_that_enters_again_is_cancelled_at_every_step(self):
+        """It keeps the lock until the end of the outer block."""
+        lock = self.kv.lock("job", self.lease)
+        for step in count():
+            self.run_now(lock.__aenter__())
+            entering = lock.__aenter__()
+            for _ in range(step):
+                self.cluster.step()
+            was_done = entering.called
+            entering.close()
+            self.assertTrue(self.run_now(self.kv.txn([lock.held])))
+            self.run_now(lock.__aexit__())
+            self.assert_nothing_is_held(step)
+            if was_done:
+                break
 
     def test_block_is_entered_again_while_it_is_still_ending(self):
         """The late release does not remove what the next block has acquired."""

@@ -26,7 +26,6 @@ from twistedkv.client.concurrency.lock import Lock, LockLostError
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.keys import created_at, prefix_end
 from twistedkv.scheduling.deferreds import first_of
 
 _ELECTION_TTL_S: Final = 60  # etcd client/v3/concurrency/session.go, defaultSessionTTL
@@ -71,9 +70,8 @@ def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bo
     async def hold(channel: Channel) -> int:
         async with Lease(channel, ttl_s) as lease:
             ours = Lock(channel, os.fsencode(name), lease.id)
-            if no_wait and not await _enter_if_free(channel, lease, ours):
+            if not await ours.acquire(blocking=not no_wait):  # Revoking the lease releases the lock.
                 raise CommandError(f"another client has the lock {name}", ExitStatus.LOCKED)
-            await ours.acquire()  # Revoking the lease releases the lock.
             if not lease.is_alive:  # The lease was lost in an outage while we waited, so the key is about to expire.
                 raise LockLostError
             if program:
@@ -116,16 +114,6 @@ def elect(arguments: tuple[str, ...], listen: bool) -> None:
             await election.resign()
 
     run_connected(lambda channel: _observe(channel, name) if listen else lead(channel))
-
-
-async def _enter_if_free(channel: Channel, lease: Lease, ours: Lock) -> bool:
-    """Create our key if no client has the lock or waits for it. Returns whether we now have the lock."""
-    queue = ours.key[: ours.key.rindex(b"/") + 1]
-    # The comparison applies to all keys in the range, so it holds only if there are none.
-    is_free = created_at(queue, 0)
-    is_free.range_end = prefix_end(queue)
-    enter = pb.RequestOp(request_put=pb.PutRequest(key=ours.key, lease=lease.id))
-    return (await channel.unary(methods.TXN, pb.TxnRequest(compare=[is_free], success=[enter]))).succeeded
 
 
 async def _run_with_lock(

@@ -305,7 +305,8 @@ class BlockingClient:
         Args:
             lease: the lock is lost when this lease ends. By default, the lock has a lease of its own while it is held.
             ttl_s: the TTL of the lock's own lease, which is how long the lock remains if this program crashes.
-            timeout_s: how long to wait for the lock before raising ``TimeoutError``; None means no limit.
+            timeout_s: how long to wait for the lock before raising ``TimeoutError``; None means no limit. With 0, only
+                a free lock is acquired.
         """
         thread, client = self._connect()
         return BlockingLock(thread, client.lock(name, lease, ttl_s=ttl_s, timeout_s=timeout_s))

@@ -13,6 +13,7 @@ from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, Va
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import timedelta
+from functools import partial
 from inspect import iscoroutine
 from typing import Any, Generic, TypeVar
 
@@ -33,6 +34,7 @@ from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import KVError
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import Compare
+from twistedkv.scheduling.callers import current_caller
 from twistedkv.scheduling.durations import in_seconds
 
 T = TypeVar("T")
@@ -143,18 +145,29 @@ class BlockingLock(_Block[Lock]):
         """A fencing token: greater than that of every earlier owner; 0 while we do not have the lock."""
         return self._wrapped.revision
 
-    def acquire(self, timeout_s: float | timedelta | None = None) -> None:
-        """Wait until this client holds the lock.
+    def acquire(self, timeout_s: float | timedelta | None = None, *, blocking: bool = True) -> bool:
+        """Wait until this client holds the lock, and return True.
+
+        Args:
+            timeout_s: replaces that of :meth:`Client.lock`. With 0, only a free lock is acquired.
+            blocking: if false, return False unless the lock is free. ``acquire(False)`` means the same.
 
         Raises:
-            TimeoutError: another program still holds the lock after ``timeout_s``.
+            TimeoutError: the lock was not acquired within ``timeout_s``.
             LockLostError: the lease has expired.
         """
-        self._thread.run(self._wrapped.acquire, timeout_s)
+        return self._thread.run(partial(self._wrapped._acquire_for, current_caller(), timeout_s, blocking))
 
     def release(self) -> None:
-        """Release the lock. This does nothing if the lock was lost."""
-        self._thread.run(self._wrapped.release)
+        """Release the lock, which another thread may have acquired. This does nothing if the lock is not held.
+
+        Raises:
+            RuntimeError: this thread's own :meth:`acquire` has failed, and another thread holds the lock.
+        """
+        self._thread.run(partial(self._wrapped._release_for, current_caller()))
+
+    def _acquire(self) -> None:
+        self._thread.run(partial(self._wrapped._acquire_for, current_caller(), is_block=True))
 
 
 class BlockingElection:

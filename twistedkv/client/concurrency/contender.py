@@ -68,35 +68,45 @@ class Contender:
         state = f"entered at revision {self.revision}" if self.revision else "not entered"
         return f"<{type(self).__name__} {self._prefix[:-1].decode(errors='replace')!r}: {state}>"
 
-    async def _acquire(self, value: bytes, lost: type[KVError]) -> None:
+    async def _acquire(self, value: bytes, lost: type[KVError], wait: bool = True) -> bool:
         """Enter the queue, and wait until our key is the oldest one. If this is cancelled or fails, leave the queue.
 
         Args:
             lost: raised if our key was deleted in the meantime.
+            wait: if false, return False instead of waiting.
         """
         try:
-            if not (await self._enter(value) or await self._until_first()):
+            if await self._enter(value, only_if_empty=not wait) or (wait and await self._until_first()):
+                return True
+            if wait:
                 raise lost
         except (KVError, CancelledError) as error:
             if self.revision or not isinstance(error, PermissionDeniedError):  # Otherwise there is no key.
                 self._leave().addErrback(lambda _: None)  # A cancelled caller cannot wait for it.
             raise
+        if self.revision:  # An outage has kept an earlier attempt from deleting its key.
+            await self._leave()
+        return False
 
-    async def _enter(self, value: bytes) -> bool:
+    async def _enter(self, value: bytes, only_if_empty: bool) -> bool:
         """Create our key. If it exists, keep our place and change its value. Returns whether it is the oldest one."""
         first = RequestOp(request_range=self._range(limit=1, sort_order=RangeRequest.ASCEND))
+        is_missing = created_at(self.key, 0)
+        if only_if_empty:
+            is_missing.key, is_missing.range_end = self._prefix, prefix_end(self._prefix)
         request = TxnRequest(
-            compare=[created_at(self.key, 0)],
+            compare=[is_missing],
             success=[self._put(value), first],
             failure=[RequestOp(request_range=RangeRequest(key=self.key)), first],
         )
         # A server may apply concurrent requests in any order, so this one must not overlap with a deletion of the key.
         entered = await self._channel.cleanup.run(self.key, lambda: self._channel.unary(_SAFE_TXN, request))
         self.header = entered.header
-        ours = None if entered.succeeded else entered.responses[0].response_range.kvs[0]
-        self.revision = entered.header.revision if ours is None else ours.create_revision
-        if ours is not None and ours.value != value:
-            await self._update(value)
+        self.revision = entered.header.revision if entered.succeeded else 0
+        for ours in entered.responses[0].response_range.kvs:
+            self.revision = ours.create_revision
+            if ours.value != value:
+                await self._update(value)
         return entered.responses[1].response_range.kvs[0].create_revision == self.revision
 
     async def _update(self, value: bytes) -> bool:

@@ -16,7 +16,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.client.transport.retry import is_transient, keeping_error_of_block
 from twistedkv.client.transport.stream import StreamingCall
-from twistedkv.errors import Code, KVError, RPCError
+from twistedkv.errors import Code, KVError, LeaseNotFoundError, RPCError
 from twistedkv.pb.methods import LEASE_KEEP_ALIVE
 from twistedkv.pb.rpc_pb2 import (
     LeaseGrantRequest,
@@ -139,6 +139,7 @@ class Lease:
 
     def _lost(self, _: None) -> None:
         self._keeping = None
+        self._channel.local_locks.discard(self.id, LeaseNotFoundError)
         waiters, self._waiting = self._waiting, []
         for waiting in waiters:
             waiting.callback(None)

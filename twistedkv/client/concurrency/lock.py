@@ -2,17 +2,29 @@
 
 from __future__ import annotations
 
-from twisted.internet import defer
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import timedelta
+from math import inf
+from typing import cast
+from weakref import WeakSet
 
-from twistedkv.client.awaitable import acquires, enters_block, returns_deferred
+from twisted.internet import defer
+from twisted.python.failure import Failure
+
+from twistedkv.client.awaitable import AwaitableDeferred, returns_deferred
 from twistedkv.client.concurrency.contender import Contender
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.kv.txn import GrantedLease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import keeping_error_of_block
-from twistedkv.errors import KVError
+from twistedkv.errors import KVError, LeaseNotFoundError
 from twistedkv.pb.keys import created_at
-from twistedkv.pb.rpc_pb2 import Compare
+from twistedkv.pb.methods import RANGE
+from twistedkv.pb.rpc_pb2 import Compare, RangeRequest
+from twistedkv.scheduling.callers import Caller, current_caller
+from twistedkv.scheduling.durations import in_seconds
 
 
 class LockLostError(KVError):
@@ -21,11 +33,23 @@ class LockLostError(KVError):
     text = "mutex: session is expired"  # The text is that of etcd's client.
 
 
+@dataclass
+class _Holder:
+    """The thread or task that has acquired a lock."""
+
+    caller: Caller
+    release_local: Callable[[], None]
+    blocks: int = 0  # The depth of its `with` blocks.
+
+
 class Lock(Contender):
     """A lock that only one client holds at a time. ``async with`` acquires it, and releases it at the end.
 
-    Clients get the lock in the order in which they requested it. The lock is not reentrant. It is compatible with ``tkv
-    lock``, ``etcdctl lock`` and the locks of etcd's client libraries.
+    Clients get the lock in the order in which they requested it. Tasks that share the object or its lease exclude each
+    other, too. It is compatible with ``tkv lock``, ``etcdctl lock`` and the locks of etcd's client libraries.
+
+    The lock is not reentrant, unless you have passed a lease. Then its holder can acquire it again, and holds it until
+    the first :meth:`release`, or the end of the outermost block.
 
     Args:
         lease: the one with ``lease_id``, if it can tell whether it is alive.
@@ -43,7 +67,11 @@ class Lock(Contender):
         super().__init__(channel, name, lease_id)
         self._lease = lease
         self._timeout_s = timeout_s
-        self._is_acquired = False
+        # Locks of one name on one lease have the same key, so the server cannot order them. A local lock does.
+        self._local_group: object = lease_id
+        self._holder: _Holder | None = None
+        self._failed = WeakSet[Caller]()  # The callers whose last call was an `acquire` that has failed.
+        self._was_used = False
 
     def __repr__(self) -> str:
         return f"<lock {self._prefix[:-1].decode(errors='replace')!r}: {'held' if self.is_held else 'not held'}>"
@@ -51,80 +79,181 @@ class Lock(Contender):
     @property
     def is_held(self) -> bool:
         """Whether this client has acquired the lock, and its lease is alive. To guard writes, use :attr:`held`."""
-        return self._is_acquired and getattr(self._lease, "is_alive", True)
+        return self._holder is not None and getattr(self._lease, "is_alive", True)
 
     @property
     def held(self) -> Compare:
         """A condition for :meth:`Client.txn` that fails once the lock is lost, even if this client has not noticed."""
         # A comparison with revision 0 would be true for a key that does not exist.
-        return created_at(self.key, self.revision or -1)
+        return created_at(self.key, self.revision if self._holder else -1)
 
-    @acquires(lambda lock: lock.release())
-    async def acquire(self) -> None:
-        """Wait until this client holds the lock. If the call is cancelled or fails, the client leaves the queue.
+    def acquire(self, timeout_s: float | timedelta | None = None, *, blocking: bool = True) -> AwaitableDeferred[bool]:
+        """Wait until this client holds the lock, and return True. A cancelled or failed call leaves the queue.
+
+        Args:
+            timeout_s: replaces that of :meth:`Client.lock`. With 0, only a free lock is acquired.
+            blocking: if false, return False unless the lock is free. ``acquire(False)`` means the same.
 
         Raises:
+            TimeoutError: the lock was not acquired within ``timeout_s``.
             LockLostError: the lease has expired.
-            TimeoutError: the ``timeout_s`` of :meth:`Client.lock` has passed.
         """
-        taking = defer.Deferred.fromCoroutine(self._take())
-        if self._timeout_s is not None:
-            taking.addTimeout(self._timeout_s, self._channel.reactor)
-        try:
-            await taking
-        except defer.TimeoutError:
-            raise TimeoutError(f"the lock was not acquired within {self._timeout_s:g} s") from None
+        return self._acquire_for(current_caller(), timeout_s, blocking)
 
-    @returns_deferred
-    async def release(self) -> None:
-        """Release the lock. This does nothing if the lock was lost."""
-        await self._give_up()
+    def release(self) -> AwaitableDeferred[None]:
+        """Release the lock, which another task may have acquired. This does nothing if the lock is not held.
 
-    @enters_block
-    async def __aenter__(self) -> Lock:
-        await self.acquire()
-        return self
+        Raises:
+            RuntimeError: this task's own :meth:`acquire` has failed, and another task holds the lock.
+        """
+        return self._release_for(current_caller())
+
+    def __aenter__(self) -> AwaitableDeferred[Lock]:
+        entering = self._acquire_for(current_caller(), is_block=True)
+        return cast(AwaitableDeferred[Lock], entering.addCallback(lambda _: self))
 
     @returns_deferred
     async def __aexit__(self, *exception: object) -> None:
+        if self._holder is not None and self._holder.blocks > 1:
+            self._holder.blocks -= 1
+            return
         with keeping_error_of_block(exception):
-            await self.release()
+            await self._release()
 
-    async def _take(self) -> None:
-        await self._acquire(b"", LockLostError)
-        self._is_acquired = True
+    def _acquire_for(
+        self, caller: Caller, timeout_s: float | timedelta | None = None, blocking: bool = True, is_block: bool = False
+    ) -> AwaitableDeferred[bool]:
+        """Acquire the lock. The caller is an argument, because a coroutine that starts here has another context."""
+        if isinstance(timeout_s, bool):  # The first argument of threading.Lock.acquire is `blocking`.
+            timeout_s, blocking = None, timeout_s and blocking
+        if timeout_s is not None and not blocking:
+            raise ValueError("a call with blocking=False cannot have a timeout")
+        limit_s = self._timeout_s if timeout_s is None else in_seconds(timeout_s)
+        earlier, self._was_used = self._holder, True
 
-    async def _give_up(self) -> None:
-        self._is_acquired = False
+        def record(result: bool | Failure) -> bool | Failure:
+            if result is True and self._holder is not None:
+                self._holder.blocks += is_block
+                self._failed.discard(caller)
+            else:
+                self._failed.add(caller)
+            return result
+
+        def take_back(is_acquired: bool) -> None:
+            self._failed.add(caller)
+            if is_acquired and self._holder is not None:
+                self._holder.blocks -= is_block
+                if self._holder is not earlier:
+                    self._release().addErrback(lambda _: None)
+
+        reply = self._take_within(caller, inf if limit_s is None else limit_s, blocking)
+        reply.call, reply.take_back = "Lock.acquire", take_back
+        reply.addBoth(record)
+        return reply
+
+    @returns_deferred
+    async def _take_within(self, caller: Caller, timeout_s: float, blocking: bool) -> bool:
+        wait = blocking and timeout_s > 0
+        taking = defer.Deferred.fromCoroutine(self._take(caller, wait))
+        if wait and timeout_s < inf:
+            taking.addTimeout(timeout_s, self._channel.reactor)
+        with suppress(defer.TimeoutError):
+            if await taking:
+                return True
+        if blocking:
+            raise TimeoutError(f"the lock was not acquired within {timeout_s:g} s")
+        return False
+
+    async def _take(self, caller: Caller, wait: bool) -> bool:
+        """Acquire the local lock, and then the one in the cluster."""
+        if self._holder is not None and self._holder.caller is caller and await self._reenter():
+            return True
+        if not wait and self._is_locked_locally:
+            return False
+        try:
+            release_local = await self._channel.local_locks.acquire(self._local_group, self._prefix)
+        except LeaseNotFoundError:
+            raise LockLostError from None
+        try:
+            if await self._take_key(wait):
+                self._holder = _Holder(caller, release_local)
+                return True
+        except Exception:
+            release_local()
+            raise
+        release_local()
+        return False
+
+    async def _reenter(self) -> bool:
+        """Return whether the holder may acquire the lock again. A lost lock is released, to be acquired anew."""
+        holder = self._holder
+        found = await self._channel.unary(RANGE, RangeRequest(key=self.key))
+        if self._holder is holder and not any(pair.create_revision == self.revision for pair in found.kvs):
+            await self._release()
+        return self._holder is holder
+
+    @returns_deferred
+    async def _release_for(self, caller: Caller) -> None:
+        has_failed = caller in self._failed
+        self._failed.discard(caller)
+        if has_failed and self._holder is not None and self._holder.caller is not caller:
+            raise RuntimeError(
+                "cannot release the lock: the last acquire() of this thread or task has failed"
+            )
+        if not self._was_used and self._is_locked_locally:
+            raise RuntimeError("cannot release the lock: use the object that has acquired it")
+        await self._release()
+
+    @returns_deferred
+    async def _release(self) -> None:
+        holder, self._holder = self._holder, None
+        if holder is not None:
+            try:
+                await self._delete_key()
+            finally:
+                holder.release_local()
+        elif not self._is_locked_locally:  # An earlier release may have failed.
+            await self._delete_key()
+
+    @property
+    def _is_locked_locally(self) -> bool:
+        return self._channel.local_locks.is_locked(self._local_group, self._prefix)
+
+    async def _take_key(self, wait: bool) -> bool:
+        return await self._acquire(b"", LockLostError, wait)
+
+    async def _delete_key(self) -> None:
         await self._leave()
 
 
 class LeasedLock(Lock):
-    """A lock that has a new lease each time it is acquired. Tasks and threads that share it take turns."""
+    """A lock that has a new lease each time it is acquired."""
 
     _lease: Lease
 
     def __init__(self, channel: Channel, name: bytes, ttl_s: int, timeout_s: float | None) -> None:
         super().__init__(channel, name, 0, Lease(channel, ttl_s), timeout_s)
-        self._turn = defer.DeferredLock()
+        self._local_group = object()  # Only the callers that share this object would share a lease.
 
-    async def _take(self) -> None:
-        await self._turn.acquire()
+    async def _reenter(self) -> bool:
+        if not self.is_held:
+            await self._release()
+        return False
+
+    async def _take_key(self, wait: bool) -> bool:
         lease = self._lease = Lease(self._channel, self._lease.ttl_s)
         try:
             await lease.grant()
             self._lease_id, self.key = lease.id, self._prefix + b"%x" % lease.id
-            await super()._take()
+            if await super()._take_key(wait):
+                return True
         except Exception:
             # A cancelled caller cannot wait for the revocation. If it fails, the lease expires.
             lease.revoke().addErrback(lambda _: None)
-            self._turn.release()
             raise
+        await lease.revoke()
+        return False
 
-    async def _give_up(self) -> None:
-        if self._is_acquired:
-            self._is_acquired, self.revision = False, 0
-            try:
-                await self._lease.revoke()  # This also deletes our key.
-            finally:
-                self._turn.release()
+    async def _delete_key(self) -> None:
+        self.revision = 0
+        await self._lease.revoke()

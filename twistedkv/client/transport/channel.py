@@ -43,6 +43,7 @@ from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ReloadingContext
 from twistedkv.scheduling.backoff import Backoff
 from twistedkv.scheduling.cleanup import CleanupQueue
+from twistedkv.scheduling.namedlocks import NamedLocks
 
 if TYPE_CHECKING:
     from OpenSSL import SSL
@@ -140,6 +141,7 @@ class Channel:
         self.write_batch = WriteBatch(reactor)
         self.refusals = RefusalCache(reactor)
         self.cleanup = CleanupQueue(reactor)
+        self.local_locks = NamedLocks()  # They order the callers of Lock.acquire that would use the same key.
         self._pacer = RetryPacer(reactor, self.random)
         self._login = (user, password) if user else None
         # None means that the channel must log in first. "" means that authentication is disabled.

@@ -1,0 +1,159 @@
+"""The results of ``acquire``, and locks whose object or lease is shared."""
+
+from contextvars import copy_context
+from datetime import timedelta
+from math import inf
+
+from tests.support.clientside.memorycluster import MemoryClusterCase
+from twistedkv.client import Client, LockLostError
+from twistedkv.errors import LeaseNotFoundError
+from twistedkv.pb.methods import LEASE_LEASES, LEASE_REVOKE
+from twistedkv.pb.rpc_pb2 import LeaseLeasesRequest, LeaseRevokeRequest
+
+
+class LockCase(MemoryClusterCase):
+    def setUp(self):
+        super().setUp()
+        self.kv = Client.over(self.channel())
+        self.lease = self.kv.lease(30)
+        self.run_now(self.lease.grant())
+
+    def tearDown(self):
+        self.run_now(self.kv.close())
+        self.cluster.advance(20)  # The leases end at their next renewal.
+        super().tearDown()
+
+    def both_kinds(self, **options):
+        return self.kv.lock("job", **options), self.kv.lock("job", self.lease, **options)
+
+    def acquired(self, lock):
+        self.assertIs(self.run_now(lock.acquire()), True)
+        return lock
+
+    def holds(self, lock):
+        return bool(self.run_now(self.kv.txn([lock.held])))
+
+    def keys(self):
+        return [pair.key for pair in self.run_now(self.kv.get_prefix(""))]
+
+
+class AcquireTests(LockCase):
+    def test_free_lock(self):
+        for lock in self.both_kinds():
+            for argument in None, True, False, 0, -1, 5, inf, timedelta(0):
+                self.assertIs(self.run_now(lock.acquire(argument)), True)
+                self.assertTrue(self.holds(lock))
+                self.run_now(lock.release())
+
+    def test_try_writes_no_key_and_leaves_no_lease(self):
+        holder = self.acquired(self.kv.lock("job"))
+        for lock in self.both_kinds(timeout_s=60):
+            self.assertIs(self.run_now(lock.acquire(False)), False)
+            self.assertIs(self.run_now(lock.acquire(blocking=False)), False)
+            self.failureResultOf(self.begin(lock.acquire(0)), TimeoutError)
+        for lock in self.both_kinds(timeout_s=0):
+            self.failureResultOf(self.begin(lock.__aenter__()), TimeoutError)
+        found = self.run_now(self.kv.call(LEASE_LEASES, LeaseLeasesRequest()))
+        self.assertEqual((len(found.leases), found.header.revision), (2, holder.revision))
+
+    def test_try_removes_the_key_of_an_earlier_attempt(self):
+        holder, lock = self.acquired(self.kv.lock("job")), self.kv.lock("job", self.lease)
+        self.run_now(self.kv.put(lock.key, "", self.lease))
+        self.assertFalse(self.run_now(lock.acquire(False)))
+        self.assertEqual(self.keys(), [holder.key])
+
+    def test_true_is_no_timeout_but_one_is(self):
+        holder, patient = self.acquired(self.kv.lock("job")), self.kv.lock("job")
+        waiting, timed = self.begin(patient.acquire(True)), self.begin(self.kv.lock("job").acquire(1))
+        self.cluster.advance(5)
+        self.failureResultOf(timed, TimeoutError)
+        self.assertFalse(self.holds(patient))
+        self.run_now(holder.release())
+        self.assertIs(self.successResultOf(waiting), True)
+
+    def test_try_with_a_timeout(self):
+        self.assertRaises(ValueError, self.kv.lock("job").acquire, 5, blocking=False)
+
+    def test_holder_acquires_a_lost_lock_anew(self):
+        lock = self.acquired(self.kv.lock("job"))
+        self.run_now(self.kv.call(LEASE_REVOKE, LeaseRevokeRequest(ID=self.run_now(self.kv.get(lock.key)).lease)))
+        self.cluster.advance(5)
+        self.assertTrue(self.run_now(lock.acquire(False)) and self.holds(lock))
+
+
+class SharedObjectTests(LockCase):
+    """A copy of the context stands for a task that the test has started."""
+
+    def test_failed_task_cannot_release(self):
+        for lock in self.both_kinds():
+            self.acquired(lock)
+            task = copy_context()
+            self.assertFalse(self.run_now(task.run(lock.acquire, False)))
+            self.run_now(lock.release())
+            self.acquired(lock)
+            self.failureResultOf(self.begin(task.run(lock.release)), RuntimeError)
+            self.assertTrue(self.holds(lock))
+            self.run_now(copy_context().run(lock.release))
+            self.assertEqual(self.keys(), [])
+
+    def test_holder_releases_after_its_own_failed_try(self):
+        lock = self.acquired(self.kv.lock("job"))
+        self.assertFalse(self.run_now(lock.acquire(False)))
+        self.run_now(lock.release())
+        self.assertEqual(self.keys(), [])
+
+    def test_release_leaves_a_waiting_task_in_the_queue(self):
+        for lock in self.both_kinds():
+            holder = self.acquired(self.kv.lock("job"))
+            waiting = self.begin(copy_context().run(lock.acquire))
+            self.run_now(lock.release())
+            self.run_now(holder.release())
+            self.assertTrue(self.successResultOf(waiting) and self.holds(lock))
+            self.run_now(lock.release())
+
+
+class SharedLeaseTests(LockCase):
+    def setUp(self):
+        super().setUp()
+        self.holder, self.other = self.acquired(self.kv.lock("job", self.lease)), self.kv.lock("job", self.lease)
+
+    def test_one_after_the_other(self):
+        revision, waiting = self.holder.revision, self.begin(self.other.acquire())
+        self.acquired(self.holder)
+        self.assertNoResult(waiting)
+        self.run_now(self.holder.release())
+        self.run_now(self.holder.release())
+        self.successResultOf(waiting)
+        self.assertEqual(self.keys(), [b"job/%x" % self.lease.id])
+        self.assertGreater(self.other.revision, revision)
+        self.run_now(self.other.release())
+        self.assertEqual(self.kv.channel.local_locks._groups, {})
+
+    def test_other_name_is_free(self):
+        self.acquired(self.kv.lock("other", self.lease))
+
+    def test_loser_does_not_delete_the_key(self):
+        self.failureResultOf(self.begin(self.other.release()), RuntimeError)
+        waiting = self.begin(self.other.acquire(1))
+        self.cluster.advance(2)
+        self.failureResultOf(waiting, TimeoutError)
+        self.run_now(self.other.release())
+        self.assertEqual((self.holds(self.holder), self.holds(self.other)), (True, False))
+
+    def test_end_of_the_lease_ends_the_wait(self):
+        waiting = self.begin(self.other.acquire())
+        self.run_now(self.lease.revoke())
+        self.failureResultOf(waiting, LockLostError)
+        for lock in self.other, self.holder:
+            self.failureResultOf(self.begin(lock.acquire()), LeaseNotFoundError)
+
+    def test_inner_block_does_not_release(self):
+        for call in self.holder.__aenter__, self.holder.__aenter__, self.holder.__aexit__:
+            self.run_now(call())
+        self.assertTrue(self.holds(self.holder))
+        self.run_now(self.holder.__aexit__())
+        self.assertEqual(self.keys(), [])
+
+    def test_holder_creates_a_deleted_key_again(self):
+        self.run_now(self.kv.delete(self.holder.key))
+        self.assertTrue(self.holds(self.acquired(self.holder)))

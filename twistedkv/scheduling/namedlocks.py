@@ -1,0 +1,37 @@
+"""Locks within one process, which exist only while they are held."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from twisted.internet.defer import DeferredLock
+
+
+class NamedLocks:
+    """Locks that are identified by a group and a name. Callers get a lock in the order of their requests."""
+
+    def __init__(self) -> None:
+        self._groups: dict[object, dict[bytes, DeferredLock]] = {}
+
+    def is_locked(self, group: object, name: bytes) -> bool:
+        return name in self._groups.get(group, ())
+
+    async def acquire(self, group: object, name: bytes) -> Callable[[], None]:
+        """Wait for a lock, and return the function that releases it."""
+        locks = self._groups.setdefault(group, {})
+        lock = await locks.setdefault(name, DeferredLock()).acquire()
+
+        def release() -> None:
+            if not lock.waiting:
+                del locks[name]
+                if not locks and self._groups.get(group) is locks:
+                    del self._groups[group]
+            lock.release()
+
+        return release
+
+    def discard(self, group: object, error: Callable[[], Exception]) -> None:
+        """Forget the locks of a group, and raise an error in the callers that wait for them."""
+        for lock in list(self._groups.pop(group, {}).values()):
+            while lock.waiting:
+                lock.waiting.pop(0).errback(error())
