@@ -39,8 +39,8 @@ from twistedkv.client.transport.channel import TIMEOUT_S
 from twistedkv.client.transport.endpoints import FileName, file_names
 from twistedkv.pb.keys import as_bytes
 from twistedkv.pb.kv_pb2 import KeyValue
-from twistedkv.pb.methods import Method, Q, R
-from twistedkv.pb.rpc_pb2 import Compare, RequestOp
+from twistedkv.pb.methods import TXN, Method, Q, R
+from twistedkv.pb.rpc_pb2 import Compare, RequestOp, TxnRequest
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.durations import in_seconds
 from twistedkv.scheduling.reactor import Reactor
@@ -247,7 +247,8 @@ class BlockingClient:
             then: the operations to execute if all conditions hold.
             otherwise: the operations to execute if a condition does not hold.
         """
-        return self._run(lambda kv: kv.txn(when, then, otherwise))
+        # The caller's thread reads the arguments. A generator that uses the client would block the client's thread.
+        return Outcome(self.call(TXN, TxnRequest(compare=when, success=then, failure=otherwise)))
 
     def watch(
         self, key: str | bytes = "", *, prefix: str | bytes = "", revision: int = 0, previous: bool = False
@@ -269,7 +270,8 @@ class BlockingClient:
         Raises:
             NoTimesError: the server does not record times, for example because it is etcd.
         """
-        return self._run(lambda kv: kv.times(revisions))
+        wanted = list(revisions)  # A generator that uses the client would block the client's thread.
+        return self._run(lambda kv: kv.times(wanted))
 
     def revision_at(self, moment: datetime) -> int:
         """Return the revision that was current at a time, to the second, to read an old value with :meth:`get`.
