@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from math import inf
 from typing import Final, Protocol, TypeVar
@@ -66,6 +67,9 @@ class Field:
 
     def __gt__(self, other: str | bytes | int) -> Compare:
         return self._compare(Compare.GREATER, other)
+
+    def __bool__(self) -> bool:
+        raise TypeError("a Key only builds conditions for txn(); read the key with the client's get()")
 
     def _compare(self, result: Compare.CompareResult, other: object) -> Compare:
         operand = other if isinstance(other, int) else as_bytes(other)  # type: ignore[arg-type]
@@ -165,3 +169,20 @@ def split_into_txns(
         group_bytes += change_bytes
     if group:
         yield group
+
+
+def _truth_of(condition: Compare) -> bool:
+    """Reject ``if condition`` and ``first and second``, which would treat every condition as true.
+
+    The ``held`` of a lock or a leader only causes a warning, because ``while leading.held`` works in version 1.1. Its
+    revision is negative if the client knows that it is not the owner.
+    """
+    advice = "only txn(when=[first, second]) evaluates conditions; with `if`, use get(), is_held or is_leader"
+    if condition.result != Compare.EQUAL or not condition.create_revision:
+        raise TypeError(advice)
+    warnings.warn(advice, RuntimeWarning, stacklevel=2)
+    return condition.create_revision > 0
+
+
+# A message cannot have a subclass. The class is from our own descriptor pool, so other libraries are not affected.
+Compare.__bool__ = _truth_of  # type: ignore[attr-defined]

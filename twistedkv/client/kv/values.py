@@ -1,4 +1,4 @@
-"""Helpers for values: text and JSON, compare-and-swap updates, and the ``repr`` of a ``KeyValue``."""
+"""Helpers for values: text and JSON, compare-and-swap updates, and the ``repr`` and ``==`` of a ``KeyValue``."""
 
 from __future__ import annotations
 
@@ -114,6 +114,19 @@ def _describe(pair: KeyValue) -> str:
     )
 
 
+def _rejecting_strings(compare: Callable[[KeyValue, object], bool]) -> Callable[[KeyValue, object], bool]:
+    """Wrap a comparison, because ``kv.get(key) == b"on"`` and ``key in kv.get_prefix(…)`` would always be false."""
+
+    def checked(pair: KeyValue, other: object) -> bool:
+        if isinstance(other, str | bytes):
+            raise TypeError("cannot compare a KeyValue with a string; use its .key or .value, which are bytes")
+        return compare(pair, other)
+
+    return checked
+
+
 # Programs rely on getting protobuf's message, which cannot have a subclass. The class is from our own descriptor pool,
 # so this does not change the messages of other etcd libraries.
 KeyValue.__repr__ = KeyValue.__str__ = _describe  # type: ignore[assignment,method-assign]
+KeyValue.__eq__ = _rejecting_strings(KeyValue.__eq__)  # type: ignore[assignment,method-assign]
+KeyValue.__ne__ = _rejecting_strings(KeyValue.__ne__)  # type: ignore[assignment,method-assign]
