@@ -6,12 +6,14 @@ import os
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import timedelta
+from subprocess import CompletedProcess
 from typing import TYPE_CHECKING
 
 from twistedkv.client.discovery.checks.commandprobe import CommandProbe
 from twistedkv.client.discovery.checks.outcomes import lookup_error
 from twistedkv.client.discovery.checks.targets import CheckTarget, is_url, parse_target
 from twistedkv.client.discovery.hostcache import look_up_blocking
+from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.scheduling.durations import in_seconds
 
 if TYPE_CHECKING:
@@ -24,7 +26,7 @@ class Check:
 
     A function runs in a thread unless it is ``async``. If it raises an exception, the text of the exception is stored
     in the cluster as the check's output. A function that exceeds ``timeout_s`` is not called again until it has
-    returned.
+    returned. If it returns a :class:`CheckResult` or the result of ``subprocess.run``, that must be a success.
 
     Args:
         target: an ``http://`` or ``https://`` URL that responds to a GET with 2xx or 3xx, a ``tcp://host:port`` that
@@ -99,7 +101,7 @@ class Check:
 
         probe = new_probe(self)
         if callable(probe):
-            return probe()
+            return verdict_of(probe())
         if isinstance(probe, CommandProbe):
             try:
                 run_blocking(lambda reactor: probe.run(reactor, self.timeout_s))
@@ -112,6 +114,15 @@ class Check:
             raise lookup_error(probe.target.host, error) from error
         run_blocking(lambda reactor: probe.run(reactor, addresses, self.timeout_s))
         return True
+
+
+def verdict_of(result: object) -> object:
+    """Convert the result of a check's function to a value that is true if the check passes."""
+    if isinstance(result, CheckResult):
+        return result.is_passing and result
+    if isinstance(result, CompletedProcess):
+        return result.returncode == 0 and result
+    return result is None or result
 
 
 def new_probe(check: Check) -> TcpProbe | CommandProbe | Callable[[], object]:

@@ -17,7 +17,7 @@ from twisted.internet.defer import Deferred, DeferredSemaphore
 
 from twistedkv.client.awaitable import call_async
 from twistedkv.client.discovery.checks.commandprobe import CommandProbe
-from twistedkv.client.discovery.checks.healthcheck import Check, new_probe
+from twistedkv.client.discovery.checks.healthcheck import Check, new_probe, verdict_of
 from twistedkv.client.discovery.checks.outcomes import (
     CannotCheckError,
     FailedError,
@@ -194,8 +194,9 @@ class _FunctionRunner:
             if isawaitable(result):
                 awaitable = result
                 result = await call_async(lambda: awaitable, self._in_task)
-            if result is not None and not result:
-                raise FailedError(f"it has returned {result!r}")
+            verdict = verdict_of(result)
+            if not verdict:
+                raise FailedError(f"it has returned {verdict!r}")
         except SystemExit as error:  # SystemExit would end the checks, and the last result would remain for ever.
             raise FailedError(OutputSanitizer().of(f"it has called sys.exit({error.code!r})")) from None
         except (Exception, asyncio.CancelledError) as error:  # The program's function may raise anything.
