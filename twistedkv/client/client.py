@@ -328,6 +328,8 @@ class Client:
             revision: begin with the changes of this revision; 0 means with the next change.
             previous: also deliver the value before each change, as :attr:`Change.previous`.
         """
+        if key and prefix:
+            raise ValueError('specify either a key or a prefix, as in watch(prefix="config/")')
         start, end = (as_bytes(key), b"") if key else prefix_range(prefix)
         request = WatchCreateRequest(key=start, range_end=end, start_revision=revision, prev_kv=previous)
         return Changes(Watcher(self.channel, request))
@@ -471,6 +473,8 @@ class Client:
     @returns_deferred
     async def services(self, name: str = "", tag: str = "") -> list[Instance]:
         """Return the passing instances of a service, or of all services, optionally only those with a tag."""
+        if tag and not isinstance(tag, str):
+            raise TypeError(f"tag must be one string, not {type(tag).__name__}")
         return passing(await read_statuses(self.channel, name, tag))
 
     def catalog(self, name: str = "") -> Catalog:

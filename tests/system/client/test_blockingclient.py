@@ -289,6 +289,27 @@ class BlockingClientTests(ServerCase):
         self.assertEqual(len(set(terms)), 3)
         self.assertRaises(NotElectedError, leading.sleep)
 
+    def test_waits_return_true(self) -> None:
+        """A wait that succeeds is true, as with ``threading.Event``."""
+        with self.kv.leading("boss") as leading, self.kv.lease(60) as lease:
+            results = [leading.when_leader(HANG_S), self.kv.election("other", lease).campaign("me", HANG_S)]
+        self.assertEqual([*results, leading.when_lost(0), lease.when_lost(0)], [True] * 4)
+
+    def test_async_work(self) -> None:
+        """A leader rejects an ``async`` function, which would never run."""
+
+        async def work() -> None:
+            pass
+
+        with self.kv.leading("boss") as leading:
+            self.assertRaises(TypeError, leading.run, work)
+
+    def test_generators_that_use_the_client(self) -> None:
+        """An argument can be a generator that reads keys."""
+        revision = self.kv.put("a/1", "1")
+        self.assertTrue(self.kv.txn(Key(pair.key).exists for pair in self.kv.scan("a/")))
+        self.assertEqual(list(self.kv.times(pair.mod_revision for pair in self.kv.scan("a/"))), [revision])
+
     def test_outage(self) -> None:
         """After the server was away for longer than the lease, everything goes on by itself."""
         with (

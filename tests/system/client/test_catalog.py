@@ -22,7 +22,7 @@ class CatalogTests(ServerCase):
             index = catalog.index("web")
             self.assertRaises(TimeoutError, catalog.when_changed, "web", 0.05)
             kv.put(WEB.key, WEB.encoded())
-            catalog.when_changed("web", HANG_S, index=index)
+            self.assertIs(catalog.when_changed("web", HANG_S, index=index), True)
             self.assertEqual((catalog.names(), list(catalog.instances("web"))), (["web"], [WEB]))
             self.assertEqual([each.state for each in catalog.statuses("web")], [State.PASSING])
 

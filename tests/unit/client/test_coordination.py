@@ -159,6 +159,20 @@ class ElectionTests(CoordinationCase):
         self.failureResultOf(self.begin(election.proclaim(b"x")), NotElectedError)
         self.run_now(election.resign())
 
+    def test_campaign_without_a_lease(self) -> None:
+        """An observer cannot campaign, because all observers would lead at once."""
+        self.failureResultOf(self.begin(self.candidate(0).campaign("a")), ValueError)
+        self.assertEqual(self.keys(), [])
+
+    def test_proclaim_while_waiting(self) -> None:
+        """A candidate that waits cannot proclaim, even if it was the leader before."""
+        first, second = self.candidate(1), self.candidate(2)
+        self.run_now(first.campaign("a"))
+        self.run_now(first.resign())
+        self.run_now(second.campaign("b"))
+        self.background(first.campaign("a"))
+        self.failureResultOf(self.begin(first.proclaim("x")), NotElectedError)
+
     def test_lost_leadership(self) -> None:
         """A leader whose lease has ended cannot proclaim any more."""
         election = self.candidate(1)

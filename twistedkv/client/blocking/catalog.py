@@ -84,8 +84,8 @@ class BlockingCatalog(BlockingContext):
 
     def when_changed(
         self, service: str = "", timeout_s: float | timedelta | None = None, *, index: int | None = None
-    ) -> None:
-        """Wait for the next change of a service, or without a name, of any service.
+    ) -> bool:
+        """Wait for the next change of a service, or without a name, of any service, and return True.
 
         Args:
             index: an earlier result of :meth:`index`, or of :attr:`latest_index` without a name. If there has been a
@@ -95,7 +95,7 @@ class BlockingCatalog(BlockingContext):
             TimeoutError: nothing has changed within ``timeout_s``.
         """
         thread, catalog = self._begun(self._timeout_s)
-        thread.run(lambda: catalog.when_changed(service, index=index), timeout_s)
+        return thread.run(lambda: catalog.when_changed(service, index=index), timeout_s)
 
     def _read(self, read: Callable[[Catalog], T]) -> T:
         thread, catalog = self._begun(self._timeout_s)

@@ -118,13 +118,13 @@ class BlockingLease(_Block[Lease]):
         """Revoke the lease, and delete its keys. Does nothing if it is already expired or revoked."""
         self._thread.run(self._wrapped.revoke)
 
-    def when_lost(self, timeout_s: float | timedelta | None = None) -> None:
-        """Wait until the lease has ended, or may have, because no server could be reached for its TTL.
+    def when_lost(self, timeout_s: float | timedelta | None = None) -> bool:
+        """Wait until the lease has ended, or may have, because no server could be reached for its TTL. Returns True.
 
         Raises:
             TimeoutError: it is still alive after ``timeout_s``.
         """
-        self._thread.run(self._wrapped.when_lost, timeout_s)
+        return self._thread.run(self._wrapped.when_lost, timeout_s)
 
 
 class BlockingLock(_Block[Lock]):
@@ -185,14 +185,14 @@ class BlockingElection:
         """A fencing token: greater than that of every earlier leader; 0 while we are no candidate."""
         return self._election.revision
 
-    def campaign(self, value: str | bytes, timeout_s: float | timedelta | None = None) -> None:
-        """Wait until this client is the leader. Other clients then see ``value``, for example its address.
+    def campaign(self, value: str | bytes, timeout_s: float | timedelta | None = None) -> bool:
+        """Wait until this client is the leader, and return True. Other clients then see ``value``, such as its address.
 
         Raises:
             TimeoutError: another program is still the leader after ``timeout_s``.
             NotElectedError: the lease has expired.
         """
-        self._thread.run(lambda: self._election.campaign(value), timeout_s)
+        return self._thread.run(lambda: self._election.campaign(value), timeout_s)
 
     def proclaim(self, value: str | bytes) -> None:
         """Change the leader's value without another election.
@@ -271,6 +271,9 @@ class BlockingLeading(_Block[Leading]):
                 continue
             try:
                 result = work()
+                if iscoroutine(result):
+                    result.close()
+                    raise TypeError("BlockingClient cannot run an `async` function; use Client")
                 if self.is_leader:
                     return result
             except NotElectedError:
@@ -297,21 +300,21 @@ class BlockingLeading(_Block[Leading]):
                 raise NotElectedError
         self._confirmed()
 
-    def when_leader(self, timeout_s: float | timedelta | None = None) -> None:
-        """Wait until this program is the leader.
+    def when_leader(self, timeout_s: float | timedelta | None = None) -> bool:
+        """Wait until this program is the leader, and return True.
 
         Raises:
             TimeoutError: it is not the leader after ``timeout_s``.
         """
-        self._thread.run(self._wrapped.when_leader, timeout_s)
+        return self._thread.run(self._wrapped.when_leader, timeout_s)
 
-    def when_lost(self, timeout_s: float | timedelta | None = None) -> None:
-        """Wait until this program is not the leader.
+    def when_lost(self, timeout_s: float | timedelta | None = None) -> bool:
+        """Wait until this program is not the leader, and return True.
 
         Raises:
             TimeoutError: it is still the leader after ``timeout_s``.
         """
-        self._thread.run(self._wrapped.when_lost, timeout_s)
+        return self._thread.run(self._wrapped.when_lost, timeout_s)
 
     def proclaim(self, value: str | bytes) -> None:
         """Change the value that other clients see, now and in later terms."""

@@ -31,17 +31,24 @@ class Election(Contender):
     A candidate whose lease expires does not campaign again. Long-running programs should use :class:`Leading` instead.
     """
 
+    _elected_revision = 0  # The revision of the last campaign that has succeeded.
+
     @acquires(lambda election: election.resign())
-    async def campaign(self, value: str | bytes) -> None:
-        """Wait until this client is the leader. If the call is cancelled or fails, it is no longer a candidate.
+    async def campaign(self, value: str | bytes) -> bool:
+        """Wait until this client is the leader, and return True. A cancelled or failed call ends the candidacy.
 
         Args:
             value: what other clients see while this client is the leader, for example its address.
 
         Raises:
             NotElectedError: the lease has expired.
+            ValueError: the election has no lease.
         """
+        if not self._lease_id:  # All candidates without a lease would share one key, so each would be the leader.
+            raise ValueError("a candidate needs a lease; use election(name, lease) or leading(name)")
         await self._acquire(as_bytes(value), NotElectedError)
+        self._elected_revision = self.revision
+        return True
 
     @returns_deferred
     async def proclaim(self, value: str | bytes) -> None:
@@ -50,7 +57,7 @@ class Election(Contender):
         Raises:
             NotElectedError: this client is not the leader.
         """
-        if not self.revision or not await self._update(as_bytes(value)):
+        if not self.revision or self.revision != self._elected_revision or not await self._update(as_bytes(value)):
             raise NotElectedError
 
     @returns_deferred

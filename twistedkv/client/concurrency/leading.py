@@ -85,7 +85,7 @@ class Leading(LeasedTask):
         """
         in_task = runs_in_task()
         while True:
-            await self._until(lambda: self.is_leader)
+            await self._until_leader()
             working: Deferred[Any] = Deferred.fromCoroutine(call_async(work, in_task))
             self._working.add(working)
             working.addBoth(self._work_ended, working)
@@ -112,14 +112,16 @@ class Leading(LeasedTask):
                     await working
 
     @returns_deferred
-    async def when_leader(self) -> None:
-        """Wait until this program is the leader."""
-        await self._until(lambda: self.is_leader)
+    async def when_leader(self) -> bool:
+        """Wait until this program is the leader, and return True."""
+        await self._until_leader()
+        return True
 
     @returns_deferred
-    async def when_lost(self) -> None:
-        """Wait until this program is not the leader."""
+    async def when_lost(self) -> bool:
+        """Wait until this program is not the leader, and return True."""
         await self._until(lambda: not self.is_leader)
+        return True
 
     @returns_deferred
     async def proclaim(self, value: str | bytes) -> None:
@@ -130,6 +132,11 @@ class Leading(LeasedTask):
         """
         await self._current().proclaim(value)
         self._value = as_bytes(value)
+
+    async def _until_leader(self) -> None:
+        if self._work is None:  # This is no error, because another task or thread may be about to enter the block.
+            _log.warn("waiting to {what}, but the campaign only begins with a `with` block", what=self._what)
+        await self._until(lambda: self.is_leader)
 
     async def _attempt(self) -> None:
         self._attempts += 1

@@ -69,7 +69,7 @@ class Lease:
         self._channel = channel
         self._renewal: _Renewal | None = None
         self._keeping: Deferred[None] | None = None
-        self._waiting: list[AwaitableDeferred[None]] = []
+        self._waiting: list[AwaitableDeferred[bool]] = []
         self.id = 0
         self.ttl_s = ttl_s
 
@@ -84,7 +84,9 @@ class Lease:
 
     @acquires(lambda lease: lease.revoke())
     async def grant(self) -> None:
-        """Create the lease, and start renewing it."""
+        """Create the lease, and start renewing it. Does nothing if it is already alive."""
+        if self.is_alive:  # Otherwise the first lease would be renewed for ever, and its keys never be deleted.
+            return
         granted, asked_s = await grant_lease(self._channel, LeaseGrantRequest(TTL=self.ttl_s))
         self.id, self.ttl_s = granted.ID, granted.TTL
         self._renewal = _Renewal(self._channel, self.id)
@@ -99,13 +101,13 @@ class Lease:
             self._keeping.cancel()
             await revoke_lease(self._channel, self.id)
 
-    def when_lost(self) -> AwaitableDeferred[None]:
-        """Wait until the lease has ended, or may have ended because no server could be reached for its TTL."""
-        waiting: AwaitableDeferred[None] = AwaitableDeferred(lambda _: self._waiting.remove(waiting))
+    def when_lost(self) -> AwaitableDeferred[bool]:
+        """Wait until the lease has ended, or may have, because no server was reachable for its TTL. Returns True."""
+        waiting: AwaitableDeferred[bool] = AwaitableDeferred(lambda _: self._waiting.remove(waiting))
         if self.is_alive:
             self._waiting.append(waiting)
         else:
-            waiting.callback(None)
+            waiting.callback(True)
         return waiting
 
     @enters_block
@@ -142,7 +144,7 @@ class Lease:
         self._channel.local_locks.discard(self.id, LeaseNotFoundError)
         waiters, self._waiting = self._waiting, []
         for waiting in waiters:
-            waiting.callback(None)
+            waiting.callback(True)
 
 
 class _Renewal:

@@ -79,10 +79,11 @@ class Catalog(PersistentTask):
         probe: to share with other catalogs of the channel.
 
     Attributes:
-        is_loaded: whether the services have been read. Until then, the catalog is empty.
+        is_loaded: whether the services have been read.
 
     Raises:
-        ValueError: the name is not a valid service name.
+        ValueError: the name is not a valid service name, or you ask for a service that the catalog does not follow.
+        RuntimeError: you read the catalog before its block.
     """
 
     def __init__(self, channel: Channel, name: str = "", *, probe: ServerProbe | None = None) -> None:
@@ -90,6 +91,7 @@ class Catalog(PersistentTask):
             raise ValueError(f"{name!r} cannot be the name of a service; use lower-case letters, digits, _ and -")
         super().__init__(channel, f"follow the service {name}" if name else "follow the services")
         self.is_loaded = False
+        self._name = name
         folder = name.encode() + b"/" if name else b""
         self._listed, self._reported = SERVICES + folder, STATUSES + folder
         self._probe = probe or ServerProbe(channel)
@@ -123,15 +125,16 @@ class Catalog(PersistentTask):
 
     def names(self) -> list[str]:
         """The services that have instances in any state."""
+        self._check_started()
         return sorted(self._services)
 
     def instances(self, service: str) -> Sequence[Instance]:
         """The passing instances of a service, sorted by address. It is the same object until the service changes."""
-        return self._services[service].instances() if service in self._services else ()
+        return self._service(service).instances()
 
     def statuses(self, service: str) -> Sequence[Status]:
         """All instances of a service in any state, by address. It is the same object until the service changes."""
-        return self._services[service].statuses() if service in self._services else ()
+        return self._service(service).statuses()
 
     def index(self, service: str) -> int:
         """A number that grows with each change of a service, even the removal of its last instance; 0 if unknown."""
@@ -145,15 +148,16 @@ class Catalog(PersistentTask):
         return self._index
 
     @returns_deferred
-    async def when_changed(self, service: str = "", *, index: int | None = None) -> None:
-        """Wait for the next change of a service, or without a name, of any service. You can cancel the wait.
+    async def when_changed(self, service: str = "", *, index: int | None = None) -> bool:
+        """Wait for the next change of a service, or without a name, of any service, and return True.
 
         Args:
             index: an earlier result of :meth:`index`, or of :attr:`latest_index` without a name. If there has been a
                 change since then, the call returns immediately.
         """
+        self._check_followed(service)
         if index is not None and index != (self.index(service) if service else self._index):
-            return
+            return True
         group = self._waiting_by_service.setdefault(service, DeferredGroup())
         try:
             await group.add()
@@ -161,6 +165,7 @@ class Catalog(PersistentTask):
             # Clients choose the names, so empty groups must not pile up.
             if not group and self._waiting_by_service.get(service) is group:
                 del self._waiting_by_service[service]
+        return True
 
     def spared(self, read_at: int) -> dict[bytes, Instance]:
         """Return the instances that count as present even if an outage has left their keys missing at ``read_at``.
@@ -168,6 +173,19 @@ class Catalog(PersistentTask):
         ``tkv render`` uses this.
         """
         return self._entries.spared(read_at)
+
+    def _service(self, name: str) -> _Service:
+        self._check_started()
+        self._check_followed(name)
+        return self._services.get(name) or _Service()
+
+    def _check_started(self) -> None:
+        if self._work is None:
+            raise RuntimeError("this catalog has not read the services yet; use it in an `async with` block")
+
+    def _check_followed(self, service: str) -> None:
+        if service and self._name and service != self._name:
+            raise ValueError(f"this catalog follows only {self._name!r}; for {service!r}, use one without a name")
 
     # --- following the cluster ---------------------------------------------------------------------------------------
 

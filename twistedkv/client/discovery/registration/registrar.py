@@ -113,7 +113,7 @@ class _Registrar(PersistentTask):
         reactor, due_s = self._channel.reactor, self._writer.permissions.next_due_s
         if self._is_woken:
             return
-        events = [self._sleeping.add(), self._writer.when_lease_is_lost()]
+        events: list[Deferred[Any]] = [self._sleeping.add(), self._writer.when_lease_is_lost()]
         if due_s is not None:
             events.append(deferLater(reactor, max(0.0, due_s - reactor.seconds())))
         await first_of(*events)

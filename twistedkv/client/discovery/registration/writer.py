@@ -131,7 +131,7 @@ class RegistrationWriter:
         while self._own_leases:
             Deferred.fromCoroutine(revoke_lease(self._channel, self._own_leases.pop())).addErrback(lambda _: None)
 
-    def when_lease_is_lost(self) -> Deferred[None]:
+    def when_lease_is_lost(self) -> Deferred[bool]:
         """Fires when the lease is lost; never if there is nothing that needs a lease."""
         is_needed = any(self._access(state) is not ServiceAccess.NONE for state in self.states.values())
         return self.lease.when_lost() if is_needed else Deferred()
