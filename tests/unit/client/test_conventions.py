@@ -21,27 +21,26 @@ class ConventionTests(MemoryClusterCase):
         super().setUp()
         self.kv = Client.over(self.channel())
 
-    def test_truth_of_conditions(self) -> None:
-        """``if`` and ``and`` reject a condition, which only a server can evaluate."""
-        key = Key("k")
-        for condition in key.exists, key.value == "x", key.create_revision == 0, key.create_revision > 1, key.value:
-            self.assertRaises(TypeError, bool, condition)
+    def warned(self, function, *arguments):
+        """Return the result of a call that must issue one warning."""
+        self.flushWarnings()
+        result = function(*arguments)
+        self.assertEqual([each["category"] for each in self.flushWarnings([self.warned])], [RuntimeWarning])
+        return result
 
-    def test_truth_of_held(self) -> None:
-        """``held`` is true only for the owner, and testing it causes a warning."""
-        leading = self.run_now(self.kv.leading("boss").__aenter__())
-        self.assertIs(self.run_now(leading.when_leader()), True)
-        self.assertEqual([bool(leading.held), bool(self.kv.lock("job").held)], [True, False])
-        self.assertEqual(len(self.flushWarnings([self.test_truth_of_held])), 2)
-        self.run_now(leading.__aexit__())
+    def test_truth_of_conditions(self) -> None:
+        """They stay true, or ``[guard] if guard else []`` would drop the guard of a lost lock."""
+        key = Key("k")
+        for condition in key.exists, key.value == "x", key.value, self.kv.lock("job").held:
+            self.assertTrue(self.warned(bool, condition))
 
     def test_pair_is_not_its_value(self) -> None:
         """A pair can be compared with another pair and with None, but not with a string."""
         self.run_now(self.kv.put("k", "on"))
         pair, pairs = self.run_now(self.kv.get("k")), self.run_now(self.kv.get_prefix("k"))
-        self.assertRaises(TypeError, operator.eq, pair, b"on")
-        self.assertRaises(TypeError, operator.ne, "on", pair)
-        self.assertRaises(TypeError, operator.contains, pairs, "k")
+        self.assertFalse(self.warned(operator.eq, pair, b"on"))
+        self.assertTrue(self.warned(operator.ne, "on", pair))
+        self.assertFalse(self.warned(operator.contains, pairs, "k"))
         self.assertEqual([(pair == other, pair != other) for other in (*pairs, None)], [(True, False), (False, True)])
 
     def test_key_and_prefix(self) -> None:
@@ -64,13 +63,12 @@ class ConventionTests(MemoryClusterCase):
         self.assertIs(self.successResultOf(lost), True)
 
     def test_services_that_a_catalog_has_not_read(self) -> None:
-        """A catalog does not report a service as empty before its block, or if it follows another service."""
+        """A catalog warns if it is read before its block, or follows another service."""
         catalog = self.kv.catalog("web")
-        self.assertRaises(RuntimeError, catalog.names)
-        self.assertRaises(RuntimeError, catalog.instances, "web")
+        self.warned(catalog.names)
+        self.warned(catalog.instances, "web")
         self.run_now(catalog.__aenter__())
-        self.assertRaises(ValueError, catalog.statuses, "db")
-        self.failureResultOf(catalog.when_changed("db"), ValueError)
+        self.warned(catalog.statuses, "db")
         self.run_now(catalog.__aexit__())
 
     def test_leading_without_a_block(self) -> None:

@@ -197,9 +197,7 @@ class Lock(Contender):
         has_failed = caller in self._failed
         self._failed.discard(caller)
         if has_failed and self._holder is not None and self._holder.caller is not caller:
-            raise RuntimeError(
-                "cannot release the lock: the last acquire() of this thread or task has failed"
-            )
+            raise RuntimeError("cannot release the lock: the last acquire() of this thread or task has failed")
         if not self._was_used and self._is_locked_locally:
             raise RuntimeError("cannot release the lock: use the object that has acquired it")
         await self._release()

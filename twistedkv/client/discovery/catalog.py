@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -79,11 +80,10 @@ class Catalog(PersistentTask):
         probe: to share with other catalogs of the channel.
 
     Attributes:
-        is_loaded: whether the services have been read.
+        is_loaded: whether the services have been read. Until then, the catalog is empty.
 
     Raises:
-        ValueError: the name is not a valid service name, or you ask for a service that the catalog does not follow.
-        RuntimeError: you read the catalog before its block.
+        ValueError: the name is not a valid service name.
     """
 
     def __init__(self, channel: Channel, name: str = "", *, probe: ServerProbe | None = None) -> None:
@@ -125,16 +125,18 @@ class Catalog(PersistentTask):
 
     def names(self) -> list[str]:
         """The services that have instances in any state."""
-        self._check_started()
+        self._warn_if_unknown()
         return sorted(self._services)
 
     def instances(self, service: str) -> Sequence[Instance]:
         """The passing instances of a service, sorted by address. It is the same object until the service changes."""
-        return self._service(service).instances()
+        self._warn_if_unknown(service)
+        return self._services[service].instances() if service in self._services else ()
 
     def statuses(self, service: str) -> Sequence[Status]:
         """All instances of a service in any state, by address. It is the same object until the service changes."""
-        return self._service(service).statuses()
+        self._warn_if_unknown(service)
+        return self._services[service].statuses() if service in self._services else ()
 
     def index(self, service: str) -> int:
         """A number that grows with each change of a service, even the removal of its last instance; 0 if unknown."""
@@ -155,7 +157,7 @@ class Catalog(PersistentTask):
             index: an earlier result of :meth:`index`, or of :attr:`latest_index` without a name. If there has been a
                 change since then, the call returns immediately.
         """
-        self._check_followed(service)
+        self._warn_if_unknown(service)
         if index is not None and index != (self.index(service) if service else self._index):
             return True
         group = self._waiting_by_service.setdefault(service, DeferredGroup())
@@ -174,18 +176,12 @@ class Catalog(PersistentTask):
         """
         return self._entries.spared(read_at)
 
-    def _service(self, name: str) -> _Service:
-        self._check_started()
-        self._check_followed(name)
-        return self._services.get(name) or _Service()
-
-    def _check_started(self) -> None:
+    def _warn_if_unknown(self, service: str = "") -> None:
+        """Report a read whose empty result does not mean that there are no instances."""
         if self._work is None:
-            raise RuntimeError("this catalog has not read the services yet; use it in an `async with` block")
-
-    def _check_followed(self, service: str) -> None:
-        if service and self._name and service != self._name:
-            raise ValueError(f"this catalog follows only {self._name!r}; for {service!r}, use one without a name")
+            warnings.warn("this catalog is empty until its `async with` block begins", RuntimeWarning, stacklevel=3)
+        elif service and self._name and service != self._name:
+            warnings.warn(f"this catalog follows only the service {self._name!r}", RuntimeWarning, stacklevel=3)
 
     # --- following the cluster ---------------------------------------------------------------------------------------
 

@@ -47,6 +47,13 @@ def granted_id(lease: GrantedLease | None) -> int:
     return lease.id
 
 
+def _warn_of_truth_test(_: object) -> bool:
+    """Report ``if lock.held`` and ``first and second``. It is no error, because a program may only test for None."""
+    advice = "pass it to txn(when=[first, second]), or use get(), is_held or is_leader"
+    warnings.warn(f"a condition is always true in Python; {advice}", RuntimeWarning, stacklevel=2)
+    return True
+
+
 class Field:
     """A property of a :class:`Key`. Comparing it with ``==``, ``!=``, ``<`` or ``>`` builds a condition, not a bool."""
 
@@ -68,8 +75,7 @@ class Field:
     def __gt__(self, other: str | bytes | int) -> Compare:
         return self._compare(Compare.GREATER, other)
 
-    def __bool__(self) -> bool:
-        raise TypeError("a Key only builds conditions for txn(); read the key with the client's get()")
+    __bool__ = _warn_of_truth_test
 
     def _compare(self, result: Compare.CompareResult, other: object) -> Compare:
         operand = other if isinstance(other, int) else as_bytes(other)  # type: ignore[arg-type]
@@ -171,18 +177,5 @@ def split_into_txns(
         yield group
 
 
-def _truth_of(condition: Compare) -> bool:
-    """Reject ``if condition`` and ``first and second``, which would treat every condition as true.
-
-    The ``held`` of a lock or a leader only causes a warning, because ``while leading.held`` works in version 1.1. Its
-    revision is negative if the client knows that it is not the owner.
-    """
-    advice = "only txn(when=[first, second]) evaluates conditions; with `if`, use get(), is_held or is_leader"
-    if condition.result != Compare.EQUAL or not condition.create_revision:
-        raise TypeError(advice)
-    warnings.warn(advice, RuntimeWarning, stacklevel=2)
-    return condition.create_revision > 0
-
-
 # A message cannot have a subclass. The class is from our own descriptor pool, so other libraries are not affected.
-Compare.__bool__ = _truth_of  # type: ignore[attr-defined]
+Compare.__bool__ = _warn_of_truth_test  # type: ignore[attr-defined]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import warnings
 from collections.abc import Callable
 from math import inf
 from typing import Final, TypeVar
@@ -114,12 +115,12 @@ def _describe(pair: KeyValue) -> str:
     )
 
 
-def _rejecting_strings(compare: Callable[[KeyValue, object], bool]) -> Callable[[KeyValue, object], bool]:
-    """Wrap a comparison, because ``kv.get(key) == b"on"`` and ``key in kv.get_prefix(…)`` would always be false."""
+def _warning_of_strings(compare: Callable[[KeyValue, object], bool]) -> Callable[[KeyValue, object], bool]:
+    """Wrap a comparison, because ``kv.get(key) == b"on"`` and ``key in kv.get_prefix(…)`` are always false."""
 
     def checked(pair: KeyValue, other: object) -> bool:
         if isinstance(other, str | bytes):
-            raise TypeError("cannot compare a KeyValue with a string; use its .key or .value, which are bytes")
+            warnings.warn("a KeyValue never equals a string; compare its .key or .value", RuntimeWarning, stacklevel=2)
         return compare(pair, other)
 
     return checked
@@ -128,5 +129,5 @@ def _rejecting_strings(compare: Callable[[KeyValue, object], bool]) -> Callable[
 # Programs rely on getting protobuf's message, which cannot have a subclass. The class is from our own descriptor pool,
 # so this does not change the messages of other etcd libraries.
 KeyValue.__repr__ = KeyValue.__str__ = _describe  # type: ignore[assignment,method-assign]
-KeyValue.__eq__ = _rejecting_strings(KeyValue.__eq__)  # type: ignore[assignment,method-assign]
-KeyValue.__ne__ = _rejecting_strings(KeyValue.__ne__)  # type: ignore[assignment,method-assign]
+KeyValue.__eq__ = _warning_of_strings(KeyValue.__eq__)  # type: ignore[assignment,method-assign]
+KeyValue.__ne__ = _warning_of_strings(KeyValue.__ne__)  # type: ignore[assignment,method-assign]
