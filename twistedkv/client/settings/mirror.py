@@ -11,10 +11,12 @@ from twisted.logger import Logger
 from twistedkv.client.awaitable import enters_block, returns_deferred
 from twistedkv.client.concurrency.mirror import Mirror
 from twistedkv.client.kv.changes import Change
+from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.values import as_text
 from twistedkv.client.settings.schema import settings_reader
 from twistedkv.client.settings.tree import InvalidSettingsError, SettingNode
 from twistedkv.client.transport.channel import Channel
+from twistedkv.pb.kv_pb2 import Event
 
 T = TypeVar("T")
 
@@ -48,6 +50,7 @@ class ValidatingMirror(Mirror, Generic[T]):
         super().__init__(channel, prefix, on_change)
         self._read = read
         self._problems: dict[str, str] = {}
+        self._revisions: dict[bytes, int] = {}  # The revision of each key's last change.
 
     @property
     def settings(self) -> T:
@@ -59,11 +62,33 @@ class ValidatingMirror(Mirror, Generic[T]):
             self._settings, self._problems = parent._settings, parent._problems
         super().inherit(parent)
 
+    async def _attempt(self) -> None:
+        """Like :meth:`Mirror._attempt`, but also keep the revisions of the keys."""
+        reader = RangeReader(self._channel, self._prefix)
+        pairs = [pair async for page in reader.pages() for pair in page]
+        self._revisions = {pair.key: pair.mod_revision for pair in pairs}
+        values = {pair.key: pair.value for pair in pairs}
+        before, self._values, self.revision = self._values, values, reader.revision
+        differing = [key for key in before | values if before.get(key) != values.get(key)] if self._begun else []
+        changes = self._process([Change(key, values.get(key), self.revision, before.get(key)) for key in differing])
+        if self._begun and not self._was_beyond_quota:
+            self._succeeded()
+        self._report(changes)
+        await self._follow()
+
+    def _apply(self, events: list[Event]) -> None:
+        for event in events:
+            if event.type == Event.DELETE:
+                self._revisions.pop(event.kv.key, None)
+            else:
+                self._revisions[event.kv.key] = event.kv.mod_revision
+        super()._apply(events)
+
     def _process(self, changes: list[Change]) -> list[Change]:
         if self._begun and not changes:
             return []
         try:
-            settings = self._read(SettingNode.of(self._prefix, self._values))
+            settings = self._read(SettingNode.of(self._prefix, self._values, self._revisions))
         except InvalidSettingsError as error:
             if not self._begun:
                 raise

@@ -6,7 +6,7 @@ import inspect
 from collections import ChainMap, abc
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import MISSING, InitVar, is_dataclass
+from dataclasses import MISSING, InitVar, is_dataclass, replace
 from datetime import timedelta
 from functools import partial
 from types import NoneType, UnionType
@@ -17,6 +17,7 @@ from typing import (
     Protocol,
     TypeVar,
     Union,
+    cast,
     get_args,
     get_origin,
     get_type_hints,
@@ -24,7 +25,7 @@ from typing import (
 )
 
 from twistedkv.client.settings.scalars import choices_of, plain_value, scalar_reader
-from twistedkv.client.settings.tree import InvalidSettingsError, SettingNode, find_member
+from twistedkv.client.settings.tree import AmbiguousKeyError, InvalidSettingsError, SettingNode, find_member
 
 T = TypeVar("T")
 Reader = Callable[[SettingNode], Any]
@@ -56,6 +57,8 @@ def _read_root(read: Reader, root: SettingNode) -> Any:
         return read(root)
     except InvalidSettingsError:
         raise
+    except AmbiguousKeyError as error:
+        raise InvalidSettingsError({error.key: error.reason}) from None
     # No stored value may end a mirror, not even one that causes another error, such as a list in a set.
     except Exception as error:
         raise root.invalid(f"creating the object has raised {type(error).__name__}") from None
@@ -74,8 +77,8 @@ class _ReaderBuilder:
         if annotation in (Any, object):
             return SettingNode.untyped
         if origin in (Union, UnionType):
-            readers = [self.reader(option, where) for option in arguments if option is not NoneType]
-            read = self._union(readers)
+            options = [(option, self.reader(option, where)) for option in arguments if option is not NoneType]
+            read = options[0][1] if len(options) == 1 else partial(self._read_union, options)
             return lambda node: None if NoneType in arguments and node.is_null else read(node)
         if origin is tuple and arguments and arguments[-1] is not ...:
             return partial(_read_tuple, [self.reader(item, where) for item in arguments])
@@ -83,7 +86,7 @@ class _ReaderBuilder:
             return self._sequence(_SEQUENCES[origin], self.reader(arguments[0] if arguments else Any, where))
         if origin in _MAPPINGS:
             name, value = arguments or (str, Any)
-            return partial(_read_mapping, self.reader(name, where), self.reader(value, where))
+            return partial(_read_mapping, self._name(name, where), self.reader(value, where), _has_parts(value))
         if not _is_record(annotation):
             return self._scalar(annotation, where)
         if annotation not in self._records:
@@ -94,6 +97,30 @@ class _ReaderBuilder:
 
     def _read_record(self, kind: type, node: SettingNode) -> object:
         return self._records[kind](node)
+
+    def _read_union(self, options: list[tuple[Any, Reader]], node: SettingNode) -> object:
+        """Prefer the type that the value has in JSON: ``80`` is not a string, and ``007`` is not a number."""
+        if not any(_has_parts(option) for option, _ in options):
+            node = replace(node, children={}, paths={})
+        kinds = [_json_type(option) for option, _ in options]
+        kind = node.json_type() if node.has_value or node.children or node.paths else dict
+        if kind is int and int not in kinds:
+            kind = float
+        if kind not in kinds:
+            return self._union([read for _, read in options])(node)
+        if None not in kinds and (kind in (bool, int) or (kind is float and str in kinds)):
+            return kind(cast(float, node.untyped()))  # pydantic would choose another type for the text.
+        # Stored text such as "yes" is a boolean, although it is not JSON.
+        fitting = (kind, None, bool) if kind is str and node.stored is not None else (kind, None)
+        return self._union([read for option, read in options if _json_type(option) in fitting])(node)
+
+    def _name(self, annotation: Any, where: str) -> Reader:
+        """Return the reader for a mapping's names. It converts numbers, so that ``1`` and ``01`` are seen as equal."""
+        options = get_args(annotation) if get_origin(annotation) in (Union, UnionType) else [annotation]
+        if annotation in (int, float, bool):
+            return _ReaderBuilder().reader(annotation, where)
+        # A name is always a string in JSON, so its JSON type must not choose among the types of a union.
+        return self._union([self.reader(option, where) for option in options if option is not NoneType])
 
     def _scalar(self, annotation: Any, where: str) -> Reader:
         if (read := scalar_reader(annotation)) is None:
@@ -136,7 +163,7 @@ class _DataclassReader:
         if default is MISSING and declared.default_factory is not MISSING:
             with suppress(TypeError):  # This fails for a nested class with required fields, which the keys may provide.
                 default = declared.default_factory()
-        member = find_member(members, name)
+        member = find_member(members, name, self._readers)
         if member is None or not (member.has_value or _has_parts(self._types[name])):
             return read(node.absent(name)) if default is MISSING else default
         return read(member, default) if isinstance(read, _DataclassReader) else read(member)
@@ -152,7 +179,7 @@ class _InputBuilder(_ReaderBuilder):
             try:
                 return read(node)
             except InvalidSettingsError:  # A validator may still accept the raw value, such as a comma-separated list.
-                if node.children:
+                if node.children or node.paths:
                     raise
                 return node.raw()
 
@@ -180,7 +207,7 @@ class _InputBuilder(_ReaderBuilder):
 
         def read(node: SettingNode) -> dict[str, object]:
             members = node.members()
-            found = {name: member for name in readers if (member := find_member(members, name))}
+            found = {name: member for name in readers if (member := find_member(members, name, readers))}
             found = {name: member for name, member in found.items() if member.has_value or _has_parts(types[name])}
             values = _read_all(partial(readers[name], member) for name, member in found.items())
             return _required_sections(kind) | dict(zip(found, values, strict=True))
@@ -214,11 +241,15 @@ def _read_tuple(readers: list[Reader], node: SettingNode) -> tuple[object, ...]:
     return tuple(_read_all(map(partial, readers, items)))
 
 
-def _read_mapping(read_name: Reader, read_value: Reader, node: SettingNode) -> dict[object, object]:
-    if not (node.has_value or node.children):
+def _read_mapping(read_name: Reader, read_value: Reader, is_nested: bool, node: SettingNode) -> dict[object, object]:
+    if not (node.has_value or node.children or node.paths):
         raise node.invalid("the key is missing")
-    members = node.members()
+    members = node.members(has_leaves=not is_nested)
+    if is_nested:
+        node.check_names()
     names = _read_all(partial(read_name, SettingNode(member.key, decoded=name)) for name, member in members.items())
+    if len(set(names)) < len(names):
+        raise AmbiguousKeyError(node.key, "two names are equal after their conversion to the declared type")
     return dict(zip(names, _read_all(partial(read_value, member) for member in members.values()), strict=True))
 
 
@@ -246,7 +277,7 @@ def _validate(kind: Any, read: Reader, node: SettingNode) -> object:
 
 def _key_of(detail: dict[str, Any], node: SettingNode) -> str:
     for name in map(str, detail.get("loc", ())):
-        if member := find_member(node.children, name):
+        if member := node.children.get(name) or node.paths.get(name) or find_member(node.children, name):
             node = member
         # The last condition excludes a name that is the tag of a union.
         elif detail["type"] == "missing" and not node.has_value and name not in node.texts():
@@ -318,6 +349,17 @@ def _has_parts(annotation: Any) -> bool:
         return any(map(_has_parts, get_args(annotation)))
     is_collection = isinstance(origin, type) and issubclass(origin, abc.Collection)
     return origin in (Any, object) or _is_record(origin) or (is_collection and not issubclass(origin, str | bytes))
+
+
+def _json_type(annotation: Any) -> type | None:
+    """Return the JSON type that corresponds to a type, or None if there is not exactly one."""
+    annotation = _unwrapped(annotation)
+    origin = get_origin(annotation) or annotation
+    if origin in _SEQUENCES:
+        return list
+    if origin in _MAPPINGS or (_is_record(origin) and not getattr(origin, "__pydantic_root_model__", False)):
+        return dict
+    return origin if origin in (bool, int, float, str) else None
 
 
 def _is_record(kind: object) -> bool:

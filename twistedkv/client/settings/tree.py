@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Final
 
 from twistedkv.errors import Code, KVError
 
 _NO_JSON: Final = object()  # This marks the absence of a JSON value, because None is itself a JSON value.
+# Versions such as 1.10 and hashes such as 12e345 are valid numbers, but the number does not preserve their text.
+_NUMBER_OR_NAME: Final = re.compile(r"\d+\.\d+0|\d+[eE]\d+|NaN")
 
 
 class InvalidSettingsError(KVError, ValueError):
@@ -30,6 +33,14 @@ class InvalidSettingsError(KVError, ValueError):
         self.text = f"invalid settings: {reasons}"  # type: ignore[misc]
 
 
+class AmbiguousKeyError(Exception):
+    """A key has two possible meanings. Unlike after an invalid value, a union must not try its next type."""
+
+    def __init__(self, key: str, reason: str) -> None:
+        super().__init__(key, reason)
+        self.key, self.reason = key, reason
+
+
 @dataclass(slots=True)
 class SettingNode:
     """A key with the keys below it, or a part of a JSON value.
@@ -37,24 +48,41 @@ class SettingNode:
     Attributes:
         stored: the key's value; None if only keys below it exist.
         decoded: the part of a JSON value, if the node is one.
+        revision: the revision of the key's last change; 0 if it is unknown.
+        children: the next level of the tree. Repeated and final slashes are ignored.
+        paths: each stored key at any depth below this one, by the exact rest of its name.
     """
 
     key: str
     stored: bytes | None = None
     decoded: object = _NO_JSON
+    revision: int = 0
     children: dict[str, SettingNode] = field(default_factory=dict)
+    paths: dict[str, SettingNode] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, prefix: bytes, values: Mapping[bytes, bytes]) -> SettingNode:
+    def of(
+        cls, prefix: bytes, values: Mapping[bytes, bytes], revisions: Mapping[bytes, int] | None = None
+    ) -> SettingNode:
         """Return the root of the tree."""
         root = cls(prefix.decode(errors="replace"))
         for key, value in sorted(values.items()):
             node, path = root, key.removeprefix(prefix).decode(errors="replace")
+            leaf = cls(root.key + path, value, revision=revisions[key] if revisions else 0)
+            if path:
+                root._add_path(path if prefix.endswith(b"/") else path.removeprefix("/"), leaf)
             for name in re.finditer("[^/]+", path):
                 node = node.children.setdefault(name[0], cls(root.key + path[: name.end()]))
-            if node is not root and not path.endswith("/"):  # Consul stores folders as keys.
-                node.stored = value
+                if name.end() < len(path):
+                    node._add_path(path[name.end() + 1 :], leaf)
+                else:
+                    node.stored, node.revision = value, leaf.revision
         return root
+
+    def _add_path(self, path: str, leaf: SettingNode) -> None:
+        is_folder = not leaf.stored and leaf.key.endswith("/") and "//" not in f"/{path}"  # Consul stores such keys.
+        if not is_folder:
+            self.paths[path] = leaf
 
     @property
     def has_value(self) -> bool:
@@ -67,6 +95,11 @@ class SettingNode:
             return not self.children and self.decoded is None
         # These are the spellings of null in YAML.
         return self.stored.decode("utf-8-sig", "replace").strip() in ("", "null", "~")
+
+    @property
+    def is_list_with_gaps(self) -> bool:
+        """Whether the keys below this one may be a list from which an item was deleted."""
+        return "0" in self.children and all(map(str.isdecimal, self.children)) and self.json_type() is dict
 
     def invalid(self, reason: str) -> InvalidSettingsError:
         return InvalidSettingsError({self.key: reason})
@@ -89,15 +122,22 @@ class SettingNode:
         """Return the text, or the part of a JSON value as it is."""
         return self.text() if self.decoded is _NO_JSON else self.decoded
 
-    def members(self) -> dict[str, SettingNode]:
-        """Return the parts of an object. Keys below this one override the members of its JSON value."""
+    def members(self, *, has_leaves: bool = False) -> dict[str, SettingNode]:
+        """Return the parts of an object. Newer keys below this one override the members of its JSON value.
+
+        Args:
+            has_leaves: whether the members have no parts, so that a slash can only be a part of a name.
+        """
+        self._check_not_replaced()
         content = self._json() if self.has_value else {}
         if not isinstance(content, dict):
             raise self.invalid("expected a JSON object")
-        return {name: SettingNode(self.key, decoded=value) for name, value in content.items()} | self.children
+        decoded = {name: SettingNode(self.key, decoded=value) for name, value in content.items()}
+        return decoded | (self.paths if has_leaves else self.children)
 
     def items(self) -> list[SettingNode]:
         """Return the parts of a list: the keys with an index below this one, or else the items of its JSON value."""
+        self._check_not_replaced()
         if indexes := sorted(filter(str.isdecimal, self.children), key=int):
             return [self.children[index] for index in indexes]
         content = self._json()
@@ -105,14 +145,43 @@ class SettingNode:
             raise self.invalid("expected a JSON array")
         return [SettingNode(self.key, decoded=value) for value in content]
 
+    def json_type(self) -> type:
+        """Return the type that the content has in JSON. Keys are a list if their names count from 0."""
+        if self.children or self.paths:
+            self._check_not_replaced()
+            is_list = self.children and self.children.keys() == set(map(str, range(len(self.children))))
+            return list if is_list else dict
+        content = self._json()
+        return str if content is _NO_JSON else type(content)
+
     def untyped(self) -> object:
         """Return the content as a JSON value if it is one, and otherwise as text."""
-        if not self.children:
-            content = self._json()
-            return self.text() if content is _NO_JSON else content
-        if all(map(str.isdecimal, self.children)):
-            return [item.untyped() for item in self.items()]
-        return {name: child.untyped() for name, child in self.children.items()}
+        kind = self.json_type()
+        if self.children or self.paths:
+            self.check_names()
+            if kind is list:
+                return [item.untyped() for item in self.items()]
+            if self.is_list_with_gaps:
+                raise AmbiguousKeyError(self.key, "this may be a mapping or a list with gaps; declare its type")
+            return {name: child.untyped() for name, child in self.children.items()}
+        if kind is float and self.stored is not None and _NUMBER_OR_NAME.fullmatch(self.text()):
+            raise AmbiguousKeyError(self.key, "this may be a number or a string; declare it as float or as str")
+        content = self._json()
+        return self.text() if content is _NO_JSON else content
+
+    def check_names(self) -> None:
+        """Refuse the keys whose names :attr:`children` does not preserve."""
+        for path, leaf in self.paths.items():
+            if not path or path.startswith("/"):
+                advice = f"store {self.key!r} as one JSON value, or declare a type such as dict[str, str]"
+                raise AmbiguousKeyError(leaf.key, f"a slash may belong to a name or separate two names; {advice}")
+
+    def _check_not_replaced(self) -> None:
+        """Refuse a value that was put over the keys below it, which would otherwise hide it."""
+        for leaf in self.paths.values() if self.revision else ():
+            if leaf.revision <= self.revision:
+                reason = f"the value conflicts with keys such as {leaf.key!r}; delete either it or the keys below it"
+                raise AmbiguousKeyError(self.key, reason)
 
     def texts(self) -> Iterator[str]:
         """Yield the values of this key and of the keys below it."""
@@ -130,10 +199,18 @@ class SettingNode:
         return _NO_JSON
 
 
-def find_member(members: Mapping[str, SettingNode], name: str) -> SettingNode | None:
-    """Return the member with a field's name, or else one that is spelled like ``pool-size`` or ``POOL_SIZE``."""
-    similar = (node for other, node in members.items() if _normalized(other) == _normalized(name))
-    return members.get(name) or next(similar, None)
+def find_member(members: Mapping[str, SettingNode], name: str, fields: Collection[str] = ()) -> SettingNode | None:
+    """Return the member with a field's name, which may be spelled like ``pool-size`` or ``POOL_SIZE``.
+
+    Args:
+        fields: the names of all fields. A member with the exact name of another field belongs only to that field.
+    """
+    similar = (other for other in members if _normalized(other) == _normalized(name))
+    found = [members[other] for other in similar if other == name or other not in fields]
+    for one, other in pairwise(found):
+        if (one.stored, one.decoded, one.paths) != (other.stored, other.decoded, other.paths):
+            raise AmbiguousKeyError(one.key, f"{other.key!r} also sets the field {name}; keep only one spelling")
+    return found[0] if found else None
 
 
 def _normalized(name: str) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from typing import assert_type
 
 from twisted.logger import LogLevel, capturedLogs, formatEvent
@@ -52,6 +52,19 @@ class SettingsMirrorTests(MemoryClusterCase):
         self.run_now(self.kv.delete("s/low"))
         self.cluster.advance(1)
         self.assertEqual(self.seen, [Limits(30, 20), Limits(30)])
+
+    def test_list_over_its_items(self) -> None:
+        """A list that is put over the keys of its items is logged, and takes effect when they are deleted."""
+        self.put(**{"hosts/0": "old"})
+        settings = self.kv.mirror_settings("s/", make_dataclass("Hosts", [("hosts", list[str])]))
+        self.run_now(settings.__aenter__())
+        self.addCleanup(lambda: self.run_now(settings.__aexit__()))
+        with capturedLogs() as events:
+            self.put(hosts='["new"]')
+        self.assertIn("s/hosts", [event.get("key") for event in events])
+        self.run_now(self.kv.delete("s/hosts/0"))
+        self.cluster.advance(1)
+        self.assertEqual(settings.current.hosts, ["new"])
 
     def test_last_valid_object(self) -> None:
         """The last valid object stays, even if nobody has read it. Each problem is logged once with its key."""
