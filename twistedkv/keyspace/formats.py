@@ -14,6 +14,12 @@ Warn: TypeAlias = Callable[[str], None]
 """A function that is called with a warning wherever the keys may differ from what the file's author has meant."""
 
 
+class Unquoted(str):
+    """The text of a value that is a number, a boolean or null in its file."""
+
+    __slots__ = ()
+
+
 class RecordError(ValueError):
     """The file is invalid; the message says where."""
 

@@ -18,6 +18,7 @@ from itertools import chain, islice
 from typing import Any, Final
 
 from twistedkv.keyspace.formats import RecordError, Warn
+from twistedkv.keyspace.losses import ImportLosses
 from twistedkv.keyspace.syntax import ParsedItem, members, read_items
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -96,6 +97,7 @@ def read_records(
         raise RecordError("the file is nested too deeply") from None
     if reader.lacks_values:  # Importing such a file would erase the values of existing keys.
         raise RecordError("the file has keys, but no values; run `get` without --keys-only")
+    reader.losses.report(warn)
 
 
 class _Reader:
@@ -111,6 +113,7 @@ class _Reader:
         # Whether all records of etcd so far lack a value, which etcd omits if it is empty. None before the first such
         # record.
         self.lacks_values: bool | None = None
+        self.losses = ImportLosses()
 
     def read(self, item: ParsedItem) -> Iterator[KeyValue]:
         """The keys and values that an item stands for."""
@@ -176,7 +179,7 @@ class _Reader:
                 "--nested=values requires JSON; convert the file, or omit the flag to get keys such as a/b"
             )
         if not item.source or self._nested == "keys":
-            yield from _leaves(b"", item.content)
+            yield from self._leaves(b"", item.content, item.has_types)
             return
         for name, value, written in members(item.source):
             if isinstance(value, dict) and value and "/" not in name and not self._nested:
@@ -184,7 +187,22 @@ class _Reader:
                     f'"{name}" is an object: add --nested=keys to make keys such as {name}/{next(iter(value))} of it, '
                     "or --nested=values to store it as JSON"
                 )
+            if "/" not in name:  # Otherwise the file maps complete keys to their raw values.
+                self.losses.check_value(name.encode(), value)
             yield KeyValue(key=name.encode(), value=(value if isinstance(value, str) else written).encode())
+
+    def _leaves(self, path: bytes, content: dict[Any, Any] | list[Any], has_types: bool) -> Iterator[KeyValue]:
+        """A key for each value in nested settings. Its name is the path, in which list items have their index."""
+        if path and has_types and isinstance(content, dict):
+            self.losses.check_names(path, dict.fromkeys(map(_bytes, content)))
+        for name, value in content.items() if isinstance(content, dict) else enumerate(content):
+            key = path + _bytes(name)
+            if _has_parts(value):
+                yield from self._leaves(key.removesuffix(b"/") + b"/", value, has_types)
+                continue
+            if has_types:
+                self.losses.check_value(key, value)
+            yield KeyValue(key=key, value=_bytes(value))
 
 
 def _is_response(content: dict[Any, Any]) -> bool:
@@ -222,16 +240,6 @@ def _field(fields: dict[Any, Any], name: str, item: ParsedItem, is_encoded: bool
     if not item.source:
         raise RecordError(f"{item.where} has a {name} that is not text; put it in quotes")
     return {name.lower(): written for name, _, written in members(item.source)}[name].encode()
-
-
-def _leaves(path: bytes, content: dict[Any, Any] | list[Any]) -> Iterator[KeyValue]:
-    """A key for each value in nested settings. Its name is the path, in which list items have their index."""
-    for name, value in content.items() if isinstance(content, dict) else enumerate(content):
-        key = path + _bytes(name)
-        if _has_parts(value):
-            yield from _leaves(key.removesuffix(b"/") + b"/", value)
-        else:
-            yield KeyValue(key=key, value=_bytes(value))
 
 
 def _has_parts(value: object) -> bool:

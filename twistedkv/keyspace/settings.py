@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Any, Final
 
 from twistedkv.files.lines import toml_problem
-from twistedkv.keyspace.formats import RecordError, Warn
+from twistedkv.keyspace.formats import RecordError, Unquoted, Warn
 
 _TOML_TOKEN: Final = re.compile(
     r"""(?P<string> "{3} (?:[^\\]|\\.)*? "{3,5} | '{3} .*? '{3,5} | " (?:[^"\\]|\\.)* " | '[^']*' )
@@ -34,10 +34,19 @@ _PROPERTY_ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t", "f": "\f"}
 def read_toml(text: str) -> dict[str, Any]:
     """Parse TOML into tables and arrays, all of whose values are strings."""
     try:
-        tomllib.loads(text)
+        typed = tomllib.loads(text)
     except ValueError as error:
         raise RecordError(f"invalid TOML: {toml_problem(error, text)}") from None
-    return tomllib.loads(_quote_values(text))
+    return dict(_mark_unquoted(tomllib.loads(_quote_values(text)), typed))
+
+
+def _mark_unquoted(content: Any, typed: Any) -> Any:
+    """Mark the strings of ``content`` that are numbers or booleans in ``typed``, which has the same structure."""
+    if isinstance(content, dict):
+        return {name: _mark_unquoted(value, typed[name]) for name, value in content.items()}
+    if isinstance(content, list):
+        return list(map(_mark_unquoted, content, typed))
+    return Unquoted(content) if isinstance(typed, int | float) else content
 
 
 def _quote_values(text: str) -> str:

@@ -15,7 +15,7 @@ from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TextIO
 
 from twistedkv.files.lines import CONTROL_CHARACTER
-from twistedkv.keyspace.formats import RecordError, Warn, explain_failure, refuse_foreign
+from twistedkv.keyspace.formats import RecordError, Unquoted, Warn, explain_failure, refuse_foreign
 from twistedkv.keyspace.settings import read_ini, read_properties, read_toml
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 CHUNK: Final = 1 << 18
 # The length of the longest JSON token other than a string or a number, which is a pair of escaped surrogates.
 _LONGEST_TOKEN: Final = 12
-_DECODER: Final = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str)
+_DECODER: Final = json.JSONDecoder(parse_int=Unquoted, parse_float=Unquoted, parse_constant=Unquoted)
 _PUNCTUATION: Final = re.compile(r"[\s,:]*")
 _STANDARD_TAGS: Final = "tag:yaml.org,2002:"
 _BINARY: Final = f"{_STANDARD_TAGS}binary"
@@ -58,6 +58,7 @@ class ParsedItem(NamedTuple):
     where: str  # The item's position in the file, for messages.
     is_listed: bool
     source: str = ""  # The item's text, if it is JSON.
+    has_types: bool = True  # Whether the syntax distinguishes strings from numbers.
 
 
 def read_items(file: io.BufferedReader, name: str, warn: Warn) -> Iterator[ParsedItem]:
@@ -90,8 +91,11 @@ def _read_text(text: io.TextIOWrapper, path: PurePath, start: str, warn: Warn) -
         if _is_json(path, start):
             yield from _read_json(text)
         elif has_sections or path.suffix in (".toml", ".ini", ".properties") or _is_env(path, start):
-            for content in _read_settings(text.read(), path.suffix, has_sections, warn):
-                yield ParsedItem(content, "the file", is_listed=False)
+            settings = _read_settings(text.read(), path.suffix, has_sections, warn)
+            if isinstance(settings, dict):
+                yield ParsedItem(settings, "the file", is_listed=False)
+            else:
+                yield from (ParsedItem(content, "the file", is_listed=False, has_types=False) for content in settings)
         elif path.suffix in (".csv", ".tsv"):  # A value with a colon would make such a file valid YAML.
             explain_failure(b"", path.suffix)
         else:
@@ -133,10 +137,10 @@ def _has_sections(path: PurePath, start: str) -> bool:
     return "=" in start  # [1] and ["a"] can be both a section header and a list.
 
 
-def _read_settings(text: str, suffix: str, has_sections: bool, warn: Warn) -> Iterable[dict[str, Any]]:
-    """The mappings of a file that has lines of names and values. A name that occurs twice is in two of them."""
+def _read_settings(text: str, suffix: str, has_sections: bool, warn: Warn) -> dict[str, Any] | Iterable[dict[str, Any]]:
+    """The document of a TOML file, or else a mapping for each setting, because a name may occur twice."""
     if suffix == ".toml":
-        return [read_toml(text)]
+        return read_toml(text)
     if suffix == ".ini":
         return read_ini(text, warn)
     if suffix == ".properties" and not has_sections:
@@ -148,7 +152,7 @@ def _read_settings(text: str, suffix: str, has_sections: bool, warn: Warn) -> It
             if suffix == ".env" or not _SECTION.search(text):
                 raise
     try:
-        return [read_toml(text)]
+        return read_toml(text)
     except RecordError as error:
         # If it were read as INI, its values would keep their quotes.
         if suffix not in _INI_SUFFIXES and _TOML_ONLY.search(text):
@@ -281,7 +285,7 @@ def _add_member(mapping: dict[Any, Any], key: YAMLNode, name: Any, value: Any) -
 
 def _scalar(node: YAMLNode) -> str | bytes:
     if node.tag != _BINARY:
-        return node.text
+        return node.text if node.is_string else Unquoted(node.text)
     try:
         return base64.b64decode("".join(node.text.split()), validate=True)
     except ValueError as error:

@@ -13,6 +13,7 @@ import yaml
 
 LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # Only libyaml accepts the tabs in JSON.
 
+_RESOLVER: Final = yaml.resolver.Resolver()
 _KINDS: Final[dict[type, Any]] = {
     yaml.ScalarEvent: "scalar",
     yaml.AliasEvent: "alias",
@@ -33,6 +34,12 @@ class YAMLNode:
     text: str  # The text of a scalar.
     is_plain: bool  # Whether the node is neither in quotes nor a block of text.
     children: Iterator[YAMLNode]  # In a mapping, names and values alternate.
+
+    @property
+    def is_string(self) -> bool:
+        """Whether a scalar is neither a number, a boolean nor null."""
+        tag = self.tag or _RESOLVER.resolve(yaml.ScalarNode, self.text, (self.is_plain, False))
+        return not tag.endswith((":int", ":float", ":bool", ":null"))
 
 
 def load_nodes(source: str | bytes | TextIO) -> Iterator[YAMLNode]:

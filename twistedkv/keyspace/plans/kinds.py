@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import marshal
-from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import partial
@@ -327,7 +327,8 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
         return
     keys = map(records.key, numbers)
     key, has_deleted = next(keys, None), False
-    for folder in [scope.prefix] if prunes else await _folders_of(planner, records, numbers, scope.prefix):
+    folders = [scope.prefix] if prunes else await _folders_of(planner, records, numbers, scope.prefix)
+    for folder in folders:
         try:
             reader = RangeReader(planner.channel, folder, await planner.begin(folder), keys_only=not prunes)
             async with aclosing(reader.pages()) as pages:
@@ -349,11 +350,21 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
         except PermissionDeniedError:  # The user may be allowed to read only the keys of the file.
             if prunes:
                 raise
+    await _warn_of_objects(planner, folders, map(records.key, numbers))
     if prunes and has_deleted and not planner.plan.shared_folders:
         raise RecordError(  # It is probably the wrong file, or an error message.
             f"none of its keys is stored below {printable(scope.prefix)}, so --prune would delete every key there; if "
             "they already begin with that prefix, use --from instead of --to, and otherwise `tkv del`"
         )
+
+
+async def _warn_of_objects(planner: Planner, folders: Sequence[bytes], imported: Iterable[bytes]) -> None:
+    """Warn of JSON objects that are stored under the name of one of these folders, or of a folder above them."""
+    above = {folder[:end] for folder in folders for end in range(1, len(folder)) if folder.startswith(b"/", end)}
+    async with aclosing(_current(planner, sorted(above))) as pairs:
+        objects = {pair.key async for pair in pairs if isinstance(pair, KeyValue) and pair.value.startswith(b"{")}
+    for key in sorted(objects.difference(imported)) if objects else ():
+        planner.plan.warn(key, "this value is kept, and mirror_settings merges it with the imported keys below it")
 
 
 async def _folders_of(planner: Planner, records: _Records, numbers: Sequence[int], prefix: bytes) -> list[bytes]:
