@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, NoReturn
@@ -18,6 +20,7 @@ from twistedkv.agent.reads import TrackedReads, text_of
 from twistedkv.agent.retries import RetryReporter
 from twistedkv.agent.supervisor import SignalForwarder
 from twistedkv.agent.supervisor.restarts import RestartLock, RestartTiming, Supervisor
+from twistedkv.client.settings.tree import AmbiguousKeyError, SettingNode
 from twistedkv.client.transport.channel import Channel
 from twistedkv.commanderrors import CommandError
 from twistedkv.errors import KVError
@@ -35,18 +38,25 @@ _PROTECTED: Final = re.compile(
 _MAX_VARIABLE_BYTES: Final = 131_071  # The longest NAME=VALUE that a program can get; see MAX_ARG_STRLEN in execve(2).
 
 
-def variables_of(pairs: Mapping[bytes, bytes], prefix: bytes, allowed: Sequence[str]) -> dict[str, str]:
+def variables_of(
+    pairs: Mapping[bytes, bytes], prefix: bytes, allowed: Sequence[str], separator: str = "_", name_prefix: str = ""
+) -> dict[str, str]:
     """The variables for the keys below a prefix: ``db/pool-size`` becomes ``DB_POOL_SIZE``.
+
+    Args:
+        separator: replaces each slash. With any other than ``_``, a list becomes one variable with a JSON array.
+        name_prefix: the beginning of each name.
 
     Raises:
         CommandError: a key cannot be a variable.
     """
     variables: dict[str, str] = {}
     sources: dict[str, str] = {}
-    for key, value in pairs.items():
-        if key.endswith(b"/") and not value:  # Consul stores a folder as such a key.
-            continue
-        name = re.sub(rb"[/. -]", b"_", key.removeprefix(prefix).lstrip(b"/")).upper().decode("latin-1")
+    # Consul stores a folder as an empty key with a final slash.
+    pairs = {key: value for key, value in pairs.items() if value or not key.endswith(b"/")}
+    for key, value in pairs.items() if separator == "_" else _with_json_lists(pairs, prefix):
+        path = re.sub(rb"[. -]", b"_", key.removeprefix(prefix).lstrip(b"/")).upper().decode("latin-1")
+        name = name_prefix + path.replace("/", separator)
         shown = printable(key)
         if not re.fullmatch(r"[A-Z_][A-Z0-9_]*", name):
             raise CommandError(
@@ -64,6 +74,60 @@ def variables_of(pairs: Mapping[bytes, bytes], prefix: bytes, allowed: Sequence[
     return variables
 
 
+def _with_json_lists(pairs: Mapping[bytes, bytes], prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Replace the keys of each list by a JSON array, because libraries read ``HOSTS__0`` as a member of a mapping."""
+    for key, value in pairs.items():
+        text_of(key, value)  # This refuses binary values, also in lists.
+        if not all(key.removeprefix(prefix).lstrip(b"/").split(b"/")):
+            raise CommandError(f"the key {printable(key)} has an empty name; store its mapping as one JSON value")
+
+    def flatten(node: SettingNode, key: bytes) -> Iterator[tuple[bytes, bytes]]:
+        if not node.children:
+            yield key, node.stored or b""
+        elif _is_list(node):
+            yield key, json.dumps(_json_content(node), ensure_ascii=False).encode()
+        else:
+            for name, child in node.children.items():
+                yield from flatten(child, key + b"/" + name.encode())
+
+    try:
+        for name, child in SettingNode.of(prefix, pairs).children.items():
+            yield from flatten(child, prefix + name.encode())
+    except RecursionError:
+        raise CommandError(f"the keys below {printable(prefix)} are nested too deeply") from None
+
+
+def _is_list(folder: SettingNode) -> bool:
+    """Whether a folder is a list. Raises CommandError if that is uncertain."""
+    shown = printable(folder.key.encode())
+    if folder.has_value:
+        raise CommandError(f"the value of {shown} conflicts with the keys below it; delete either it or those keys")
+    if folder.is_list_with_gaps:
+        raise CommandError(f"{shown} may be a mapping or a list with gaps; store it as one JSON value")
+    return folder.json_type() is list
+
+
+def _json_content(node: SettingNode) -> object:
+    """The content of a list, or of one of its parts."""
+    if not node.children:
+        with suppress(AmbiguousKeyError):
+            if node.json_type() is not str:
+                return node.untyped()
+        return _text(node)
+    if not _is_list(node):
+        return {name: _json_content(child) for name, child in node.children.items()}
+    items = [_json_content(item) for item in node.items()]
+    if not any(isinstance(item, str) for item in items):
+        return items
+    # A number among strings is a string too, as in the versions 3.9 and 3.10, or the arguments --port and 80.
+    pairs = zip(items, node.items(), strict=True)
+    return [_text(child) if isinstance(item, int | float) else item for item, child in pairs]
+
+
+def _text(node: SettingNode) -> str:
+    return text_of(node.key.encode(), node.stored or b"")
+
+
 @dataclass
 class ProgramEnvironment:
     """A program's environment variables, from the keys below some prefixes. Later prefixes override earlier ones."""
@@ -71,6 +135,8 @@ class ProgramEnvironment:
     channel: Channel
     prefixes: Sequence[str]
     allowed: Sequence[str]
+    separator: str = "_"
+    name_prefix: str = ""
 
     async def read(self) -> dict[str, str]:
         """Read all variables at one revision. Raises CommandError if a program cannot have them."""
@@ -79,7 +145,8 @@ class ProgramEnvironment:
         for prefix in map(os.fsencode, self.prefixes):
             # The prefix settings/shop must not match settings/shopping.
             folder = prefix + b"/" if prefix[-1:].isalnum() else prefix
-            variables |= variables_of(await self._reads.read(folder, True), folder, self.allowed)
+            pairs = await self._reads.read(folder, True)
+            variables |= variables_of(pairs, folder, self.allowed, self.separator, self.name_prefix)
         size = sum(len(os.fsencode(name + value)) + 10 for name, value in {**os.environ, **variables}.items())
         # The size includes "=", NUL and a pointer for each variable. The limit leaves room for the arguments.
         if size > os.sysconf("SC_ARG_MAX") - _MAX_VARIABLE_BYTES:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 
 from tests.support.clientside.memorycommands import MemoryCommandCase
@@ -17,6 +18,27 @@ class VariableTests(MemoryCommandCase):
             self.put(key, value)
         found = self.run_now(ProgramEnvironment(self.channel(), ["a", "b/"], []).read())
         self.assertEqual(found, {"DB_POOL_SIZE": "1", "X_Y": "4"})
+
+    def test_separator_and_name_prefix(self) -> None:
+        """The separator replaces only slashes, and a later prefix replaces a whole list."""
+        for key in ("a/db/pool-size", "a/hosts/0", "a/hosts/1", "a/pages/404", "a/path", "b/hosts/0"):
+            self.put(key, "x")
+        found = self.run_now(ProgramEnvironment(self.channel(), ["a", "b"], [], "__", "S_").read())
+        self.assertEqual(found, {"S_DB__POOL_SIZE": "x", "S_HOSTS": '["x"]', "S_PAGES__404": "x", "S_PATH": "x"})
+        self.assertRaises(CommandError, variables_of, {b"a/preload": b"x"}, b"a/", [], "_", "LD_")
+
+    def test_lists(self) -> None:
+        """A list is one JSON array with a separator, and a variable for each item without one."""
+        for items in (list(range(12)), ["3.9", "3.10"], ["--port", "80"], ['"a"', "b\n", "", "007"]):
+            pairs = {b"a/b/%d" % index: str(item).encode() for index, item in enumerate(items)}
+            self.assertEqual(json.loads(variables_of(pairs, b"a/", [], "__")["B"]), items)
+            self.assertEqual(variables_of(pairs, b"a/", [])["B_1"], str(items[1]))
+        self.assertEqual(variables_of({b"a/b/0/c/0": b"true"}, b"a/", [], "__"), {"B": '[{"c": [true]}]'})
+
+    def test_ambiguous_nesting(self) -> None:
+        """Keys that a library would read differently from how they were written are refused by name."""
+        for keys in ([b"a/b", b"a/b/0"], [b"a/b/0", b"a/b/2"], [b"a/b//c"], [b"a/b/c", b"a/b__c"]):
+            self.assertRaisesRegex(CommandError, "a/b", variables_of, dict.fromkeys(keys, b"1"), b"a/", [], "__")
 
     def test_protected(self) -> None:
         """A variable that controls a program is only set if it is allowed, however its key is spelled."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 from collections.abc import Sequence
 from functools import partial
@@ -35,6 +36,12 @@ def _action(_: click.Context, __: click.Parameter, text: str | None) -> str | si
         raise click.BadParameter(f"{text!r} is neither restart nor a signal such as HUP") from None
 
 
+def _name_part(_: click.Context, option: click.Parameter, text: str) -> str:
+    if text != option.default and not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", text):
+        raise click.BadParameter("use letters, digits and _, and do not begin with a digit")
+    return text.upper()
+
+
 @click.command(cls=Command, example="run --env settings/shop/ --on-change restart -- ./server")
 @program_argument
 @click.option(
@@ -45,6 +52,14 @@ def _action(_: click.Context, __: click.Parameter, text: str | None) -> str | si
     metavar="PREFIX",
     help="Prefix of the keys. Can be repeated; later ones override.",
 )
+@click.option(
+    "--separator",
+    default="_",
+    show_default=True,
+    callback=_name_part,
+    help="Text between nested names. With any other, such as __, a list becomes one variable with a JSON array.",
+)
+@click.option("--name-prefix", default="", callback=_name_part, help="Text before each variable's name, such as APP_.")
 @click.option("--on-change", metavar="restart|SIGNAL", callback=_action, help="What to do when the keys change.")
 @click.option(
     "--allow", multiple=True, metavar="NAME", help="Allow a key to set this environment variable, such as PATH."
@@ -76,6 +91,8 @@ def _action(_: click.Context, __: click.Parameter, text: str | None) -> str | si
 def run(
     program: Sequence[str],
     prefixes: Sequence[str],
+    separator: str,
+    name_prefix: str,
     on_change: str | signal.Signals | None,
     allow: Sequence[str],
     restart_group: str | None,
@@ -104,7 +121,9 @@ def run(
         raise CommandError("specify a prefix and a program: run --env PREFIX -- PROGRAM", ExitStatus.BAD_ARGUMENTS)
     path, allowed = find_program(program[0]), [name.upper() for names in allow for name in names.split(",")]
 
-    source = partial(ProgramEnvironment, prefixes=prefixes, allowed=allowed)
+    source = partial(
+        ProgramEnvironment, prefixes=prefixes, allowed=allowed, separator=separator, name_prefix=name_prefix
+    )
     if on_change is not None:
         # Later prefixes often differ between the instances of a service, for example by the machine's name.
         group, timing = group_of(restart_group or prefixes[0]), RestartTiming(**times)
