@@ -98,7 +98,7 @@ class Mirror(BaseMirror, Mapping[Any, bytes]):
 
     async def _attempt(self) -> None:
         reader = RangeReader(self._channel, self._prefix)
-        values = {pair.key: pair.value async for page in reader.pages() for pair in page}
+        values = await self._read_values(reader)
         before, self._values, self.revision = self._values, values, reader.revision
         differing = [key for key in before | values if before.get(key) != values.get(key)] if self._begun else []
         changes = self._process([Change(key, values.get(key), self.revision, before.get(key)) for key in differing])
@@ -106,6 +106,9 @@ class Mirror(BaseMirror, Mapping[Any, bytes]):
             self._succeeded()
         self._report(changes)
         await self._follow()
+
+    async def _read_values(self, reader: RangeReader) -> dict[bytes, bytes]:
+        return {pair.key: pair.value async for page in reader.pages() for pair in page}
 
     async def _clean_up(self) -> None:
         self._unreported.clear()

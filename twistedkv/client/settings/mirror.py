@@ -62,19 +62,10 @@ class ValidatingMirror(Mirror, Generic[T]):
             self._settings, self._problems = parent._settings, parent._problems
         super().inherit(parent)
 
-    async def _attempt(self) -> None:
-        """Like :meth:`Mirror._attempt`, but also keep the revisions of the keys."""
-        reader = RangeReader(self._channel, self._prefix)
+    async def _read_values(self, reader: RangeReader) -> dict[bytes, bytes]:
         pairs = [pair async for page in reader.pages() for pair in page]
         self._revisions = {pair.key: pair.mod_revision for pair in pairs}
-        values = {pair.key: pair.value for pair in pairs}
-        before, self._values, self.revision = self._values, values, reader.revision
-        differing = [key for key in before | values if before.get(key) != values.get(key)] if self._begun else []
-        changes = self._process([Change(key, values.get(key), self.revision, before.get(key)) for key in differing])
-        if self._begun and not self._was_beyond_quota:
-            self._succeeded()
-        self._report(changes)
-        await self._follow()
+        return {pair.key: pair.value for pair in pairs}
 
     def _apply(self, events: list[Event]) -> None:
         for event in events:

@@ -163,7 +163,8 @@ class SettingNode:
                 return [item.untyped() for item in self.items()]
             if self.is_list_with_gaps:
                 raise AmbiguousKeyError(self.key, "this may be a mapping or a list with gaps; declare its type")
-            return {name: child.untyped() for name, child in self.children.items()}
+            members = self.members() if self.has_value and isinstance(self._json(), dict) else self.children
+            return {name: child.untyped() for name, child in members.items()}
         if kind is float and self.stored is not None and _NUMBER_OR_NAME.fullmatch(self.text()):
             raise AmbiguousKeyError(self.key, "this may be a number or a string; declare it as float or as str")
         content = self._json()
@@ -177,9 +178,12 @@ class SettingNode:
                 raise AmbiguousKeyError(leaf.key, f"a slash may belong to a name or separate two names; {advice}")
 
     def _check_not_replaced(self) -> None:
-        """Refuse a value that was put over the keys below it, which would otherwise hide it."""
+        """Refuse a value that was put over the keys below it, which would otherwise hide it.
+
+        An object and the keys that override its members may have one revision, as after an export and an import.
+        """
         for leaf in self.paths.values() if self.revision else ():
-            if leaf.revision <= self.revision:
+            if leaf.revision < self.revision or (leaf.revision == self.revision and not isinstance(self._json(), dict)):
                 reason = f"the value conflicts with keys such as {leaf.key!r}; delete either it or the keys below it"
                 raise AmbiguousKeyError(self.key, reason)
 
@@ -202,11 +206,16 @@ class SettingNode:
 def find_member(members: Mapping[str, SettingNode], name: str, fields: Collection[str] = ()) -> SettingNode | None:
     """Return the member with a field's name, which may be spelled like ``pool-size`` or ``POOL_SIZE``.
 
+    Different values in several spellings are ambiguous, unless the exact name was written last.
+
     Args:
         fields: the names of all fields. A member with the exact name of another field belongs only to that field.
     """
     similar = (other for other in members if _normalized(other) == _normalized(name))
     found = [members[other] for other in similar if other == name or other not in fields]
+    exact = members.get(name)
+    if exact and all(other is exact or 0 < other.revision < exact.revision for other in found):
+        return exact
     for one, other in pairwise(found):
         if (one.stored, one.decoded, one.paths) != (other.stored, other.decoded, other.paths):
             raise AmbiguousKeyError(one.key, f"{other.key!r} also sets the field {name}; keep only one spelling")

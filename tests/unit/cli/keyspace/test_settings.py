@@ -164,6 +164,15 @@ class SettingsTests(ChangeCase):
         self.assertIn("t/item", self.load({"a": 3}, "t/"))
         self.assertEqual(self.mirrored(dict[str, int], "t/"), {'{"a": 3, "b": 2}'})
 
+    def test_overrides(self):
+        """The exact name overrides an older spelling, and a key overrides an object of the same revision."""
+        self.put("s/ITEM", "1")
+        self.put("s/item", "2")
+        self.assertEqual(self.mirrored(int), {"2"})
+        self.load_file(json.dumps({"item": '{"a": 1, "b": 2}', "item/a": "3"}), "a.json", "--to=t/")
+        for annotation in dict[str, int], Any:
+            self.assertEqual(self.mirrored(annotation, "t/"), {'{"a": 3, "b": 2}'})
+
     def test_only_lost_types_get_a_warning(self):
         for name, text, expected in (
             ("a.toml", 'kept = [1, true, "a"]\nlost = ["1"]', True),
