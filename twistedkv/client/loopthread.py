@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import asyncio
 import atexit
 import os
@@ -12,15 +13,19 @@ from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from datetime import timedelta
+from functools import partial
+from importlib import import_module
 from math import inf
 from time import monotonic
 from typing import Any, ClassVar, Final, Generic, TypeVar, cast
 
-from twisted.internet.defer import CancelledError, Deferred, maybeDeferred, succeed
+from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
+from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.client.asyncioreactor import LoopReactor
 from twistedkv.client.awaitable import AwaitableDeferred, Iteration, running_loop
+from twistedkv.client.greenlets import gevent, held_lock, held_native_lock, threads_are_greenlets, unpatched
 from twistedkv.scheduling.cleanup import FINISH_TIMEOUT_S, CleanupQueue
 from twistedkv.scheduling.deferreds import all_of
 from twistedkv.scheduling.durations import in_seconds
@@ -29,6 +34,9 @@ T = TypeVar("T")
 
 # On Windows, Ctrl-C does not interrupt the wait for a lock, so a long wait consists of short ones.
 _LONGEST_WAIT_S: Final = 0.2 if sys.platform == "win32" else 3600.0
+_PAUSE_TIMEOUT_S: Final = 5.0  # A fork waits at most this long for the loop, which may have ended or be forking, too.
+
+_log = Logger()
 
 
 class _Call(Generic[T]):
@@ -36,15 +44,19 @@ class _Call(Generic[T]):
 
     It uses a plain lock. A signal handler that raises an exception could leave the lock inside a ``Future`` or an
     ``Event`` acquired, which would block the loop for ever.
+
+    Args:
+        pending: the calls without a result, which this call joins.
     """
 
     result: T | Failure
 
-    def __init__(self, begin: Callable[[], Deferred[T]]) -> None:
+    def __init__(self, begin: Callable[[], Deferred[T]], pending: dict[_Call[Any], bool]) -> None:
         self._begin = begin
         self._work: Deferred[Any] | None = None
-        self._unfinished = threading.Lock()
-        self._unfinished.acquire()
+        self._unfinished, self._wake = held_lock()
+        self._pending = pending
+        pending[self] = True
 
     def wait(self, timeout_s: float = inf) -> bool:
         """Wait in the caller's thread, and return whether the result has arrived."""
@@ -55,7 +67,7 @@ class _Call(Generic[T]):
         return True
 
     def start(self) -> None:
-        self._work = maybeDeferred(self._begin).addBoth(self._finish)
+        self._work = maybeDeferred(self._begin).addBoth(self.finish)
 
     def cancel(self) -> None:
         if self._work is not None:
@@ -69,13 +81,16 @@ class _Call(Generic[T]):
         else:
             self.cancel()
 
-    def _finish(self, result: T | Failure) -> None:
-        self.result = result
-        self._unfinished.release()
+    def finish(self, result: T | Failure) -> None:
+        if self._pending.pop(self, False):  # Two threads can report at once that the loop has ended.
+            self.result = result
+            self._wake()
 
 
 class LoopThread:
     """Runs asynchronous work for the other threads of a process. All clients of the process share one.
+
+    If the thread ends, its calls fail, and :meth:`current` starts another one.
 
     Attributes:
         reactor: to be used in this thread only.
@@ -85,31 +100,43 @@ class LoopThread:
     _of_process: ClassVar[dict[int, LoopThread]] = {}
     _starting: ClassVar[dict[int, threading.RLock]] = {}  # A signal handler may fork while its thread has the lock.
     _paused: ClassVar[LoopThread | None] = None  # The thread that the fork in progress has paused.
-    _forked: ClassVar[threading.Event] = threading.Event()  # This is set when the fork in progress has completed.
+    _forked: ClassVar[list[_thread.LockType]] = []  # A lock for each fork in progress, held until it has completed.
+    _stopped: ClassVar[list[threading.Event]] = []  # These keep inherited greenlets from being finalized.
 
     def __init__(self) -> None:
-        self._selector = selectors.DefaultSelector()
-        self._loop = asyncio.SelectorEventLoop(self._selector)
-        creator = threading.get_native_id()
-        self._thread = threading.Thread(target=self._serve, args=(creator,), name="twistedkv client", daemon=True)
-        self._thread.start()
-        self.reactor = self._call(lambda: succeed(LoopReactor(self._loop)), inf)
+        """Start the thread. No other greenlet may run meanwhile, because the caller's lock does not exclude them."""
+        self._pending: dict[_Call[Any], bool] = {}
+        self._error: BaseException | None = None  # Why the thread has ended.
+        self._pid, self._creator = os.getpid(), threading.get_native_id()
+        self._thread: threading.Thread | None = None
+        ready = held_native_lock()
+        if not threads_are_greenlets():
+            threading.Thread(target=self._serve, args=(ready,), name="twistedkv client", daemon=True).start()
+        elif gevent().get_hub().main_hub:
+            self._open()
+            gevent().spawn(self._serve, None)
+            return
+        else:  # A greenlet in a worker of gevent's thread pool would not run while that worker is idle.
+            unpatched("_thread", "start_new_thread")(self._serve, (ready,))
+        ready.acquire()
+        if self._error is not None:
+            raise self._error
 
     @classmethod
     def current(cls) -> LoopThread:
         """The thread of this process, which is started by the first call."""
-        pid = os.getpid()
-        if pid not in cls._of_process:  # The loop must not wait for the lock, because a fork holds it and waits, too.
+        running = cls._running()
+        if running is None:  # The loop must not wait for the lock, because a fork holds it and waits, too.
             with cls._lock():
-                if pid not in cls._of_process:
-                    # Drop the threads of ancestor processes, whose IDs a child may get again.
-                    cls._of_process = {pid: cls()}
-        return cls._of_process[pid]
+                running = cls._running() or cls()
+                # Drop the threads of ancestor processes, whose IDs a child may get again.
+                cls._of_process = {os.getpid(): running}
+        return running
 
     @property
     def is_inherited(self) -> bool:
-        """Whether this thread belongs to the parent of a forked process. If so, it does not run in this process."""
-        return self is not LoopThread._of_process.get(os.getpid())
+        """Whether this thread does not run here: it belongs to the parent of a forked process, or it has ended."""
+        return self is not self._running()
 
     def run(self, begin: Callable[[], Deferred[T]], timeout_s: float | timedelta | None = None) -> T:
         """Call ``begin`` in this thread, and wait for its result.
@@ -119,16 +146,16 @@ class LoopThread:
 
         Raises:
             TimeoutError: it takes longer than ``timeout_s``.
-            RuntimeError: the work belongs to the process that has forked this one.
+            RuntimeError: the work belongs to the process that has forked this one, or the thread has ended.
         """
-        if self.is_inherited:
+        if self.is_inherited and self._error is None:
             raise RuntimeError("this object was made before the process was forked; make another one in this process")
         return self._call(begin, inf if timeout_s is None else in_seconds(timeout_s))
 
     def start(self, begin: Callable[[], Deferred[T]]) -> _Call[T]:
         """Call ``begin`` in this thread, but do not wait for its result."""
-        call = _Call(begin)
-        self._loop.call_soon_threadsafe(call.start)
+        call = _Call(begin, self._pending)
+        self._submit(call)
         return call
 
     def iterate(self, steps: Iteration[T]) -> Iterator[T]:
@@ -138,9 +165,9 @@ class LoopThread:
                 yield self.run(steps.__anext__)
 
     def _call(self, begin: Callable[[], Deferred[T]], timeout_s: float) -> T:
-        call = _Call(begin)
+        call = _Call(begin, self._pending)
         try:
-            self._loop.call_soon_threadsafe(call.start)
+            self._submit(call)
             is_late = not call.wait(timeout_s)
             if is_late:
                 self._loop.call_soon_threadsafe(call.cancel)
@@ -155,10 +182,63 @@ class LoopThread:
             raise TimeoutError(f"not done within {timeout_s:g} s")
         raise error
 
-    def _serve(self, creator: int) -> None:
-        if threading.get_native_id() != creator:
+    def _submit(self, call: _Call[T]) -> None:
+        if self._error is None:
+            self._loop.call_soon_threadsafe(call.start)
+        else:
+            self._fail(call)
+
+    def _fail(self, call: _Call[T]) -> None:
+        call.finish(Failure(RuntimeError(f"the client's thread has ended with {self._error!r}")))
+
+    def _open(self) -> None:
+        """Create the loop in the native thread that will run it, because gevent ties selectors to their thread."""
+        self._native_id = threading.get_native_id()
+        self._is_greenlet = self._native_id == self._creator
+        self._selector: Any = selectors.DefaultSelector()
+        self._selector.select = partial(self._select, self._selector.select)
+        self._loop = asyncio.SelectorEventLoop(self._selector)
+        self.reactor = LoopReactor(self._loop)
+
+    def _select(self, select: Callable[[float | None], T], timeout_s: float | None) -> T:
+        """Wait for the loop's sockets, and let the other greenlets of this native thread run."""
+        if threads_are_greenlets() and hasattr(self._selector, "fileno"):  # The selector is not that of gevent.
+            import_module("gevent.select").select([self._selector], [], [], timeout_s)
+            self._stop_in_child()
+            return select(0)
+        events = select(timeout_s)
+        self._stop_in_child()
+        return events
+
+    def _stop_in_child(self) -> None:
+        """Wait for ever after a fork. A greenlet survives it, and would go on renewing the parent's leases."""
+        if self._is_greenlet and self._pid != os.getpid():
+            never = threading.Event()
+            self._stopped.append(never)
+            never.wait()
+
+    def _serve(self, ready: _thread.LockType | None) -> None:
+        """Run the loop. With ``ready``, first create the loop, and release that lock."""
+        try:
+            self._thread = threading.current_thread()
+            if ready is not None:
+                self._open()
+                ready.release()
+                ready = None
+            self._run_loop()
+        except BaseException as error:
+            self._error = error
+            if ready is not None:
+                ready.release()
+                return
+            for call in self._pending.copy():
+                self._fail(call)
+            _log.failure("the client's thread has ended, so its leases, locks and watches are lost")
+
+    def _run_loop(self) -> None:
+        if not self._is_greenlet:
             self._loop.run_forever()
-            return
+            raise RuntimeError("the event loop was stopped")
         while True:  # This thread is a greenlet, as with gevent, so signal handlers can run in it.
             try:
                 self._hide_loop()
@@ -175,14 +255,14 @@ class LoopThread:
         Django would refuse the queries of the other greenlets, and they could not call ``asyncio.run``.
         The setting is restored when the loop first polls its sockets, before any other greenlet can run.
         """
-        selector: Any = self._selector
+        selector, select = self._selector, self._selector.select
         other_loop, hooks = running_loop(), sys.get_asyncgen_hooks()
 
         def restore(timeout_s: float | None) -> Any:
-            del selector.select
+            selector.select = select
             asyncio._set_running_loop(other_loop)
             sys.set_asyncgen_hooks(*hooks)
-            return selector.select(timeout_s)
+            return select(timeout_s)
 
         selector.select = restore
         asyncio._set_running_loop(None)
@@ -190,7 +270,7 @@ class LoopThread:
     @classmethod
     def _at_exit(cls) -> None:
         """Let the releases that are in progress finish, for example after Ctrl-C."""
-        running = cls._of_process.get(os.getpid())
+        running = cls._running()
         if running is None:
             return
 
@@ -201,30 +281,37 @@ class LoopThread:
         running.start(lambda: Deferred.fromCoroutine(finish())).wait(FINISH_TIMEOUT_S)
 
     @classmethod
+    def _running(cls) -> LoopThread | None:
+        thread = cls._of_process.get(os.getpid())
+        return thread if thread is not None and thread._error is None else None
+
+    @classmethod
     def _lock(cls) -> threading.RLock:
-        return cls._starting.setdefault(os.getpid(), threading.RLock())
+        return cls._starting.setdefault(os.getpid(), unpatched("_thread", "RLock")() if gevent() else threading.RLock())
 
     @classmethod
     def _before_fork(cls) -> None:
         """Pause the loop's thread between two pieces of work.
 
         Otherwise it could hold a lock, such as that of a module which it imports. In the child, nothing releases it.
+        No other greenlet may run here, because gevent's own hook has recorded which one is forking.
         """
         cls._lock().acquire()  # This also waits until a thread that is being started is ready.
-        waiting, cls._forked = threading.Event(), threading.Event()
+        paused, forked = held_native_lock(), held_native_lock()
+        cls._forked.append(forked)
 
-        def wait(forked: threading.Event) -> None:
-            waiting.set()
-            forked.wait()
+        def pause() -> None:
+            paused.release()
+            forked.acquire()
 
-        running = cls._paused = cls._of_process.get(os.getpid())
-        if running is not None and running._thread is not threading.current_thread():
-            running._loop.call_soon_threadsafe(wait, cls._forked)
-            waiting.wait()
+        running = cls._paused = cls._running()
+        if running is not None and not running._is_greenlet and running._native_id != threading.get_native_id():
+            running._loop.call_soon_threadsafe(pause)
+            paused.acquire(timeout=_PAUSE_TIMEOUT_S)
 
     @classmethod
     def _after_fork_in_parent(cls) -> None:
-        cls._forked.set()
+        cls._forked.pop().release()
         cls._lock().release()
 
     @classmethod
@@ -234,13 +321,15 @@ class LoopThread:
         The child inherits the sockets, and could send on them when Python deletes objects that use them. Therefore
         their descriptors, and that of epoll, which both processes would share, become /dev/null here.
         """
-        inherited, cls._of_process, cls._starting = cls._paused, {}, {}
+        inherited, cls._of_process, cls._starting, cls._forked = cls._paused, {}, {}, []
         if inherited is None:
             return
         null = os.open(os.devnull, os.O_RDWR)
         descriptors = [key.fd for key in inherited._selector.get_map().values()]
-        # The selector of gevent has no descriptor.
-        if sys.platform == "linux" and hasattr(inherited._selector, "fileno"):
+        if not hasattr(inherited._selector, "fileno"):  # The selector of gevent has no descriptor.
+            for descriptor in descriptors:  # Otherwise gevent would use a whole core, as /dev/null is always ready.
+                inherited._selector.unregister(descriptor)
+        elif sys.platform == "linux":
             descriptors.append(inherited._selector.fileno())
         for descriptor in descriptors:
             os.dup2(null, descriptor, inheritable=False)
