@@ -67,7 +67,7 @@ _ELSEWHERE: Final[dict[str, tuple[str, Any]]] = {
 _CREATED_BY_USERS: Final = frozenset({"Client", "Key", "Instance", "Check"})
 # The members that have no underscore only because other modules of twistedkv use them.
 INTERNAL: Final = {
-    "AwaitableDeferred": "call is_early take_back send throw close",
+    "AwaitableDeferred": "call is_early take_back loops forwarded_to cr_running cr_suspended send throw close",
     "Catalog": "begin has_begun last_error spared",
     "Client": "over",
     "ConnectError": "joined of",

@@ -3,21 +3,38 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+import sys
+import threading
 from asyncio.proactor_events import BaseProactorEventLoop
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
-from functools import partial
-from threading import Thread
-from typing import Any, Final, cast
+from typing import Any, Final, TypeVar, cast
+from weakref import finalize
 
+from twisted.internet._resolver import GAIResolver
 from twisted.internet.asyncioreactor import AsyncioSelectorReactor
 from twisted.logger import ILogObserver, LogEvent, STDLibLogObserver, globalLogPublisher
+from twisted.python.failure import Failure
 from zope.interface import provider
 
-from twistedkv.client.awaitable import HOME_LOOPS, loop_without_reactor, returns_deferred, running_loop
-from twistedkv.client.transport.channel import Channel
+from twistedkv.client.awaitable import (
+    HOME_LOOPS,
+    AwaitableDeferred,
+    is_pending,
+    loop_without_reactor,
+    reactor_is_running,
+    returns_deferred,
+    running_loop,
+    runs_in_reactor,
+    wrong_thread_error,
+)
+from twistedkv.client.greenlets import getaddrinfo
+from twistedkv.client.transport.channel import TIMEOUT_S, Channel
 from twistedkv.client.transport.clock import steady_seconds
 from twistedkv.scheduling.reactor import Reactor
+
+T = TypeVar("T")
 
 _NEEDS_SELECTOR: Final = (
     "Client cannot run on ProactorEventLoop, the default event loop on Windows. Start the program with "
@@ -34,6 +51,21 @@ def _log_client(event: LogEvent) -> None:
     """Forward the client's log events to :mod:`logging`, because a program without a reactor has no Twisted log."""
     if event.get("log_namespace", "").startswith("twistedkv.client."):
         _to_logging(event)
+
+
+class _ThreadPerCall:
+    """Replaces the resolver's thread pool, whose queue fails in native threads if gevent has patched ``queue``."""
+
+    def callInThreadWithCallback(self, on_result: Callable[..., None], function: Any, *arguments: object) -> None:
+        def run() -> None:
+            try:
+                outcome = True, function(*arguments)
+            except Exception:
+                outcome = False, Failure()
+            with suppress(RuntimeError):  # The event loop was closed.
+                on_result(*outcome)
+
+        threading.Thread(target=run, name="twistedkv resolver", daemon=True).start()
 
 
 class LoopReactor(AsyncioSelectorReactor):
@@ -53,15 +85,14 @@ class LoopReactor(AsyncioSelectorReactor):
             raise RuntimeError(_NEEDS_SELECTOR)
         super().__init__(loop)
         globalLogPublisher.addObserver(_log_client)
-        # Otherwise a thread that has resolved a host name keeps a program from ending, unless it closes its client.
-        self.getThreadPool().threadFactory = partial(Thread, daemon=True)  # type: ignore[assignment]
+        self.installNameResolver(GAIResolver(self, lambda: cast(Any, _ThreadPerCall()), getaddrinfo))
         self.startRunning(installSignalHandlers=False)
 
     def crash(self) -> None:
         super(AsyncioSelectorReactor, self).crash()  # The inherited method would stop the loop.
 
     def close(self) -> None:
-        """Stop the reactor's threads and close its connections. A second call does nothing."""
+        """Close the reactor's connections. A second call does nothing."""
         if self.running:
             self.fireSystemEvent("shutdown")
             self.removeReader(self.waker)
@@ -84,6 +115,8 @@ class ChannelPerLoop:
         # A loop keeps only weak references to its generators, so these references keep them alive.
         self._closers: dict[asyncio.AbstractEventLoop, AsyncGenerator[None, None]] = {}
         self._settings: dict[str, object] = {}  # The attributes that the program has set. They apply to every channel.
+        self._creator = threading.get_ident()
+        self._early: AwaitableDeferred[Any] | None = None  # The last call that _expect_loop has watched.
         self._home = loop_without_reactor()
         if self._home is not None:
             HOME_LOOPS.add(self._home)
@@ -106,10 +139,40 @@ class ChannelPerLoop:
         """Close the channel of the current loop."""
         await _close(self._current())
 
+    def call_without_loop(self, name: str, begin: Callable[[], AwaitableDeferred[T]]) -> AwaitableDeferred[T]:
+        """Begin the call of a method, for a thread that is not running an asyncio loop.
+
+        Raises:
+            RuntimeError: the client has no loop of its own, and this thread is not going to run the reactor.
+        """
+        if runs_in_reactor():
+            return begin()
+        loop = self._loop()
+        if loop is not None and loop.is_running():
+            return _forward(begin, loop)
+        if loop is None and not self._may_start_reactor():
+            raise wrong_thread_error(name)
+        reply = begin()
+        reply.loops = (loop,)
+        if is_pending(reply) and (self._early is None or not is_pending(self._early)):
+            self._early = reply
+            _expect_loop(reply, self.reactor.callWhenRunning if loop is None else loop.call_soon_threadsafe)
+        return reply
+
+    def _may_start_reactor(self) -> bool:
+        if reactor_is_running() or any(loop.is_running() for loop in list(self._closers)):
+            return False
+        is_prepared = threading.get_ident() == self._creator and "twisted.internet.reactor" in sys.modules
+        return is_prepared or threading.current_thread() is threading.main_thread()
+
+    def _loop(self) -> asyncio.AbstractEventLoop | None:
+        """The loop for the calls of this thread, or None for Twisted's reactor."""
+        if runs_in_reactor():
+            return None
+        return running_loop() or (None if self._home is None or self._home.is_closed() else self._home)
+
     def _current(self) -> Channel:
-        loop = loop_without_reactor()
-        if loop is None and running_loop() is None and self._home is not None and not self._home.is_closed():
-            loop = self._home
+        loop = self._loop()
         if loop not in self._channels:
             channel = self._channels[loop] = self._open(loop)
             for name, value in self._settings.items():
@@ -130,6 +193,39 @@ class ChannelPerLoop:
         with suppress(StopIteration):
             closer.asend(None).send(None)  # This runs the generator up to its `yield`.
         return channel
+
+
+def _forward(begin: Callable[[], AwaitableDeferred[T]], loop: asyncio.AbstractEventLoop) -> AwaitableDeferred[T]:
+    """Begin a call in another thread's loop, as ``run_coroutine_threadsafe(kv.put(…), loop)`` requires."""
+
+    def start(_: None) -> AwaitableDeferred[T]:
+        work = begin()
+        reply.take_back = work.take_back
+        return work
+
+    reply: AwaitableDeferred[Any] = AwaitableDeferred()
+    reply.forwarded_to = loop
+    loop.call_soon_threadsafe(reply.addCallback(start).callback, None)
+    return reply
+
+
+def _expect_loop(reply: AwaitableDeferred[T], when_running: Callable[[Callable[[], object]], object]) -> None:
+    """Log an error unless the loop of a call starts soon, and before the program ends.
+
+    The call itself cannot raise an error, because Twisted programs make calls before they run the reactor.
+    """
+
+    def log() -> None:
+        if is_pending(reply):
+            error = RuntimeError("no event loop is running; await the call in an `async def`, or use BlockingClient")
+            logging.getLogger("twistedkv.client").error("%s(…) has not been sent", reply.call, exc_info=error)
+
+    log_once = finalize(reply, log)  # Python also calls this at exit.
+    timer = threading.Timer(TIMEOUT_S, log_once)
+    timer.daemon = True
+    timer.start()
+    when_running(log_once.detach)
+    when_running(timer.cancel)
 
 
 async def _close_with_loop(channel: Channel) -> AsyncGenerator[None, None]:

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import sys
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator
-from functools import wraps
-from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar
+from collections.abc import AsyncGenerator, Awaitable, Callable, Container, Coroutine, Generator
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, cast
 from weakref import WeakSet
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
+from twisted.python.threadable import isInIOThread
 
+from twistedkv.client.transport.clock import SteadyReactor
 from twistedkv.errors import Code, KVError
 
 P = ParamSpec("P")
@@ -32,11 +35,16 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
         call: the method that has returned it, for errors.
         is_early: no asyncio loop was running when that method was called.
         take_back: called with the result if the caller is cancelled before it gets it; None: the result is dropped.
+        loops: the asyncio loops that may await an early call.
+        forwarded_to: the loop that makes the call, if the method was called in another thread.
     """
 
     call = ""
     is_early = False
     take_back: Callable[[T], object] | None = None
+    loops: Container[object] = HOME_LOOPS
+    forwarded_to: asyncio.AbstractEventLoop | None = None
+    cr_running, cr_suspended = False, True  # anyio calls inspect.getcoroutinestate before it cancels a task.
     # The generator that an asyncio task drives when it runs this object as a coroutine.
     _steps: Generator[Any, Any, T] | None = None
 
@@ -48,8 +56,12 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
 
     def __await__(self) -> Generator[Any, Any, T]:
         loop = running_loop()
-        if loop is not None and (not self.called or self.paused):
-            if self.is_early and loop not in HOME_LOOPS and loop_without_reactor() is not None:
+        if loop is not None and self.forwarded_to is not None and loop is not self.forwarded_to:
+            # A Deferred is not thread-safe, so the loop that makes the call awaits it.
+            waiting = asyncio.run_coroutine_threadsafe(asyncio.wait_for(self, None), self.forwarded_to)
+            return (yield from asyncio.wrap_future(waiting))
+        if loop is not None and is_pending(self):
+            if self.is_early and loop not in self.loops and loop_without_reactor() is not None:
                 self.addErrback(_ignore).cancel()  # The call waits for a reactor that will never run.
                 raise RuntimeError(f"{self.call}(…) was called outside the event loop; call it in an `async def`")
             # Either an asyncio task or Twisted runs this code. A task waits for the future that is yielded here.
@@ -93,6 +105,36 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
         return next(done.__await__())
 
 
+def coroutine_function(method: Callable[P, AwaitableDeferred[T]]) -> Callable[P, AwaitableDeferred[T]]:
+    """Make ``iscoroutinefunction`` true for a plain method, and keep it from running in the wrong thread.
+
+    The attribute ``_channel`` or ``channel`` of the method's object determines the right thread.
+    """
+    name = method.__qualname__
+
+    @wraps(method)
+    def call(*args: P.args, **kwargs: P.kwargs) -> AwaitableDeferred[T]:
+        is_early, owner = running_loop() is None, args[0] if args else None
+        if is_early and _is_called_by_asgiref():
+            return cast("AwaitableDeferred[T]", call_async(partial(call, *args, **kwargs), in_task=False))
+        channel: Any = getattr(owner, "channel", None) or getattr(owner, "_channel", None)
+        is_per_loop = hasattr(channel, "call_without_loop")
+        if is_per_loop and is_early:
+            reply: AwaitableDeferred[T] = channel.call_without_loop(name, partial(method, *args, **kwargs))
+        elif not is_per_loop and _uses_reactor_of_other_thread(channel):
+            raise wrong_thread_error(name)
+        else:
+            reply = method(*args, **kwargs)
+        reply.call, reply.is_early = name, is_early
+        return reply
+
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(call)
+    else:  # Python 3.11 asks for this flag. It does not change the call, because an opcode creates the coroutine.
+        call.__code__ = call.__code__.replace(co_flags=call.__code__.co_flags | inspect.CO_COROUTINE)
+    return call
+
+
 def returns_deferred(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, AwaitableDeferred[T]]:
     """Make an ``async`` method start when it is called, and return an :class:`AwaitableDeferred`."""
 
@@ -100,11 +142,10 @@ def returns_deferred(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P,
     def start(*args: P.args, **kwargs: P.kwargs) -> AwaitableDeferred[T]:
         working = Deferred.fromCoroutine(method(*args, **kwargs))
         reply: AwaitableDeferred[T] = AwaitableDeferred(lambda _: working.cancel())
-        reply.call, reply.is_early = method.__qualname__, running_loop() is None
         working.addBoth(_pass_on, reply)
         return reply
 
-    return start
+    return coroutine_function(start)
 
 
 def acquires(
@@ -128,7 +169,7 @@ def acquires(
             reply.take_back = take_back
             return reply
 
-        return start
+        return coroutine_function(start)
 
     return decorate
 
@@ -143,11 +184,10 @@ def waits_when_cancelled(method: Callable[P, Coroutine[Any, Any, T]]) -> Callabl
     @wraps(method)
     def start(*args: P.args, **kwargs: P.kwargs) -> AwaitableDeferred[T]:
         reply: AwaitableDeferred[Any] = AwaitableDeferred()
-        reply.call, reply.is_early = method.__qualname__, running_loop() is None
         reply.addCallback(lambda _: Deferred.fromCoroutine(method(*args, **kwargs))).callback(None)
         return reply
 
-    return start
+    return coroutine_function(start)
 
 
 class Iteration(Generic[T]):
@@ -155,15 +195,20 @@ class Iteration(Generic[T]):
 
     Args:
         take_back: see :class:`AwaitableDeferred`.
+        channel: the channel that the generator uses.
     """
 
-    def __init__(self, generator: AsyncGenerator[T, None], take_back: Callable[[T], object] | None = None) -> None:
+    def __init__(
+        self, generator: AsyncGenerator[T, None], take_back: Callable[[T], object] | None = None, channel: object = None
+    ) -> None:
         self._generator = generator
+        self._channel = channel
         self._take_back = take_back
 
     def __aiter__(self) -> Iteration[T]:
         return self
 
+    @coroutine_function
     def __anext__(self) -> AwaitableDeferred[T]:
         step = self._step()
         step.take_back = self._take_back
@@ -182,9 +227,32 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
         return None
 
 
+def reactor_is_running() -> bool:
+    """Whether any thread runs Twisted's reactor."""
+    return getattr(sys.modules.get("twisted.internet.reactor"), "running", False)
+
+
+def runs_in_reactor() -> bool:
+    """Whether Twisted's reactor runs this code."""
+    return reactor_is_running() and isInIOThread()
+
+
 def loop_without_reactor() -> asyncio.AbstractEventLoop | None:
-    """The asyncio loop that runs this code, unless the program runs Twisted's reactor."""
-    return None if getattr(sys.modules.get("twisted.internet.reactor"), "running", False) else running_loop()
+    """The asyncio loop that runs this code, unless this thread runs Twisted's reactor."""
+    return None if runs_in_reactor() else running_loop()
+
+
+def is_pending(reply: Deferred[Any]) -> bool:
+    """Whether the result has not arrived yet."""
+    return not reply.called or bool(reply.paused)
+
+
+def wrong_thread_error(call: str) -> RuntimeError:
+    """The error for a call that its thread cannot make."""
+    return RuntimeError(
+        f"{call}(…) was called in a thread that does not run the client's event loop; "
+        "call it in an `async def` or in the reactor's thread, or use BlockingClient"
+    )
 
 
 def runs_in_task() -> bool:
@@ -222,6 +290,16 @@ def is_cancellation(failure: Failure) -> bool:
     error = failure.value
     is_closed = isinstance(error, KVError) and error.code == Code.CANCELLED
     return is_closed or isinstance(error, CancelledError | asyncio.CancelledError)
+
+
+def _is_called_by_asgiref() -> bool:
+    """Whether the caller's caller is ``async_to_sync``, which calls in its own thread, and then awaits in a loop."""
+    caller = sys._getframe(1).f_back
+    return caller is not None and caller.f_globals.get("__name__") == "asgiref.sync"
+
+
+def _uses_reactor_of_other_thread(channel: object) -> bool:
+    return reactor_is_running() and not isInIOThread() and isinstance(getattr(channel, "reactor", None), SteadyReactor)
 
 
 def _pass_on(result: T | Failure, reply: AwaitableDeferred[T]) -> None:

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import os
 from collections.abc import AsyncGenerator
+from functools import partial
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
+from twistedkv import client
 from twistedkv.client.asyncioreactor import LoopReactor
 from twistedkv.client.awaitable import AwaitableDeferred, Iteration, call_async, returns_deferred
 
@@ -69,6 +72,24 @@ class TwistedTests(SynchronousTestCase):
         with self.assertRaisesRegex(AttributeError, r"'real'; did you forget to await Worker\.double\(…\)\?"):
             reply.real  # type: ignore[attr-defined]  # noqa: B018
         self.assertFalse(hasattr(reply, "_private"))
+
+
+class InspectionTests(SynchronousTestCase):
+    def test_public_methods(self) -> None:
+        """A public method counts as a coroutine function exactly if its result can be awaited."""
+        for kind in filter(inspect.isclass, (getattr(client, name) for name in client.__all__)):
+            for name, method in inspect.getmembers(kind, inspect.isfunction):
+                result = str(method.__annotations__.get("return"))
+                is_async = inspect.iscoroutinefunction(inspect.unwrap(method)) or result.startswith("AwaitableDeferred")
+                if name.startswith("__") or not name.startswith("_"):
+                    self.assertEqual(inspect.iscoroutinefunction(method), is_async, method)
+
+    def test_partial(self) -> None:
+        self.assertTrue(inspect.iscoroutinefunction(partial(Worker(None).double, 1)))
+
+    def test_state(self) -> None:
+        """A reply counts as a coroutine that has started, because anyio cancels no others."""
+        self.assertEqual(inspect.getcoroutinestate(Worker(MemoryReactorClock()).double(1)), inspect.CORO_SUSPENDED)
 
 
 class AsyncioTests(SynchronousTestCase):

@@ -1,0 +1,136 @@
+"""The client in threads without an event loop, under gevent, and after its own thread has ended."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from asgiref.sync import async_to_sync
+
+from tests.support.servers.processes import HANG_S
+from tests.system.client.programs import ProgramCase
+from twistedkv.client import Client
+
+_PUT = """
+import sys
+from twistedkv.client import Client, asyncioreactor
+
+asyncioreactor.TIMEOUT_S = float(sys.argv[2])
+put = Client(sys.argv[1]).put("a", "1")
+"""
+_THREAD_OF_THE_REACTOR = """
+import asyncio, sys
+from twisted.internet.task import react
+from twisted.internet.threads import deferToThread
+from twistedkv.client import Client
+
+async def main(reactor):
+    for kv in Client(sys.argv[1], reactor=reactor), Client(sys.argv[1]):
+        await deferToThread(kv.put, "a", "1").addErrback(lambda failure: print(failure.type.__name__))
+    async def in_own_loop():
+        print(await kv.get("a"), type(kv.channel.reactor).__name__)
+    await deferToThread(asyncio.run, in_own_loop())
+
+react(main)
+"""
+_THREAD_ENDS = """
+import os, sys
+from twisted.internet.defer import Deferred
+from twistedkv.client import BlockingClient
+from twistedkv.client.loopthread import LoopThread
+
+def end():
+    thread._loop.call_soon(sys.exit)
+    return Deferred()
+
+kv, thread = BlockingClient(sys.argv[1]), LoopThread.current()
+with kv.lease(600) as lease:
+    for begin in end, Deferred:
+        try:
+            thread.run(begin)
+        except RuntimeError:
+            print(lease.is_alive, flush=True)
+if os.fork() == 0:
+    os._exit(0)
+print(kv.get("a"))
+"""
+
+
+class ThreadTests(ProgramCase):
+    def test_client_of_a_module(self) -> None:
+        """A client without a loop of its own refuses a call from another thread, which then has no effect."""
+        kv = Client(self.server.endpoint)
+
+        async def use() -> None:
+            with self.assertRaises(RuntimeError):
+                await asyncio.to_thread(kv.put, "a", "1")
+            async with kv.lease(600) as lease, kv.lock("job") as lock, kv.watch("a") as changes:
+                for method in lease.revoke, lease.when_lost, lock.release, aiter(changes).__anext__:
+                    with self.assertRaises(RuntimeError):
+                        await asyncio.to_thread(method)
+                self.assertEqual((lease.is_alive, lock.is_held, await kv.get("a")), (True, True, None))
+
+        asyncio.run(asyncio.wait_for(use(), HANG_S))
+
+    def test_client_of_a_loop(self) -> None:
+        """The client's own loop makes the calls of other threads, whichever loop awaits them, if any."""
+
+        def call(kv: Client, loop: asyncio.AbstractEventLoop) -> None:
+            asyncio.run_coroutine_threadsafe(kv.put("a", "1"), loop).result(HANG_S)
+            self.assertEqual(asyncio.run(kv.get_text("a")), "1")
+            kv.put("b", "2")
+
+        async def use() -> None:
+            async with Client(self.server.endpoint) as kv, kv.watch("b") as changes:
+                await asyncio.to_thread(call, kv, asyncio.get_running_loop())
+                await anext(aiter(changes))
+                await kv.put("a", "2")
+
+        asyncio.run(asyncio.wait_for(use(), HANG_S), debug=True)  # In this mode, asyncio checks the calling thread.
+
+    def test_async_to_sync(self) -> None:
+        async_to_sync(Client(self.server.endpoint).put)("a", "1")
+        self.assertEqual(self.kv.get_text("a"), "1")
+
+    def test_thread_of_the_reactor(self) -> None:
+        """Another thread does not use the running reactor, but can run a loop of its own."""
+        output = self.python("-c", _THREAD_OF_THE_REACTOR, self.server.endpoint).communicate(timeout=HANG_S)
+        self.assertEqual(output, ("RuntimeError\nRuntimeError\nNone LoopReactor\n", ""))
+
+    def test_no_loop_runs(self) -> None:
+        """A call that nothing sends is reported when the program ends, or else after a timeout."""
+        for rest, timeout_s in ("", "600"), (f"import time; time.sleep({HANG_S}); import os; os._exit(0)", "0.1"):
+            program = self.python("-c", _PUT + rest, self.server.endpoint, timeout_s)
+            self.assertIn("Client.put", program.stderr.readline())
+
+    def test_reactor_runs_later(self) -> None:
+        rest = "from twisted.internet.task import react; react(lambda _: put)"
+        output = self.python("-c", _PUT + rest, self.server.endpoint, "600").communicate(timeout=HANG_S)
+        self.assertEqual((output, self.kv.get_text("a")), (("", ""), "1"))
+
+    def test_thread_of_the_client_ends(self) -> None:
+        """The calls of a thread that has ended fail, and the client starts another thread."""
+        output, _ = self.python("-c", _THREAD_ENDS, self.server.endpoint).communicate(timeout=HANG_S)
+        self.assertEqual(output, "False\nFalse\nNone\n")
+
+
+class GeventTests(ProgramCase):
+    def assert_works(self, moment: str, *excluded: str) -> None:
+        url = self.server.endpoint.replace("127.0.0.1", "localhost")
+        program = self.python("-Wignore", str(Path(__file__).with_name("patching.py")), url, moment, *excluded)
+        self.assertEqual(program.communicate(timeout=HANG_S), ("done\n", ""))
+
+    def test_native_threads(self) -> None:
+        self.assert_works("import", "thread")
+
+    def test_native_selectors(self) -> None:
+        self.assert_works("import", "select")
+
+    def test_patched_after_the_import(self) -> None:
+        self.assert_works("call")
+
+    def test_patched_after_the_first_call(self) -> None:
+        self.assert_works("reconnect")
+
+    def test_first_call_in_the_thread_pool(self) -> None:
+        self.assert_works("pool")
