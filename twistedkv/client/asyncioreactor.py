@@ -85,7 +85,7 @@ class LoopReactor(AsyncioSelectorReactor):
             raise RuntimeError(_NEEDS_SELECTOR)
         super().__init__(loop)
         globalLogPublisher.addObserver(_log_client)
-        self.installNameResolver(GAIResolver(self, lambda: cast(Any, _ThreadPerCall()), getaddrinfo))
+        self.installNameResolver(GAIResolver(self, lambda: cast(Any, _ThreadPerCall()), cast(Any, getaddrinfo)))
         self.startRunning(installSignalHandlers=False)
 
     def crash(self) -> None:
@@ -205,7 +205,8 @@ def _forward(begin: Callable[[], AwaitableDeferred[T]], loop: asyncio.AbstractEv
 
     reply: AwaitableDeferred[Any] = AwaitableDeferred()
     reply.forwarded_to = loop
-    loop.call_soon_threadsafe(reply.addCallback(start).callback, None)
+    reply.addCallback(start)
+    loop.call_soon_threadsafe(reply.callback, None)
     return reply
 
 

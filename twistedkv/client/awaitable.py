@@ -131,7 +131,8 @@ def coroutine_function(method: Callable[P, AwaitableDeferred[T]]) -> Callable[P,
     if sys.version_info >= (3, 12):
         inspect.markcoroutinefunction(call)
     else:  # Python 3.11 asks for this flag. It does not change the call, because an opcode creates the coroutine.
-        call.__code__ = call.__code__.replace(co_flags=call.__code__.co_flags | inspect.CO_COROUTINE)
+        function: Any = call
+        function.__code__ = function.__code__.replace(co_flags=function.__code__.co_flags | inspect.CO_COROUTINE)
     return call
 
 

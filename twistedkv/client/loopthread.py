@@ -196,7 +196,7 @@ class LoopThread:
         self._native_id = threading.get_native_id()
         self._is_greenlet = self._native_id == self._creator
         self._selector: Any = selectors.DefaultSelector()
-        self._selector.select = partial(self._select, self._selector.select)
+        self._selector.select = partial(self._select, self._selector.select)  # type: ignore[method-assign]
         self._loop = asyncio.SelectorEventLoop(self._selector)
         self.reactor = LoopReactor(self._loop)
 
