@@ -22,7 +22,8 @@ ORDER = {
     "servicefile registration",
     "twistedkv.agent.dns": "wire hosts answers responder udp service",
     "twistedkv.agent.http": "blocking replies consul catalog service",
-    "twistedkv.client": "methods awaitable transport asyncioreactor loopthread config kv concurrency discovery",
+    "twistedkv.client": "methods greenlets transport awaitable asyncioreactor loopthread config kv "
+    "concurrency discovery",
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
     "etcdfiles snapshot core parts backup peersite lease member builder membership diagnosis tasks",
     "twistedkv.app": "hints tree freeports data+platform+pki+repair+restore member service process",

@@ -10,7 +10,6 @@ import asyncio
 import atexit
 import threading
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
@@ -28,6 +27,7 @@ from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.concurrency.lock import Lock
 from twistedkv.client.concurrency.mirror import Mirror, log_failed_callback
 from twistedkv.client.discovery.registration import Registration
+from twistedkv.client.greenlets import SerialExecutor
 from twistedkv.client.kv.changes import Change, Changes
 from twistedkv.client.loopthread import LoopThread
 from twistedkv.client.transport.retry import is_outage
@@ -473,7 +473,7 @@ class BlockingDecodedMirror(BlockingContext, DecodingView[BlockingMirror, T]):
 
 def _in_own_thread(on_change: Callable[[Change], object]) -> Callable[[Change], object]:
     """Wrap ``on_change`` to run in its own thread. If it used the client in the client's thread, it would block."""
-    executor = ThreadPoolExecutor(1, "twistedkv changes")
+    executor = SerialExecutor("twistedkv changes")
 
     def report(change: Change) -> None:
         try:

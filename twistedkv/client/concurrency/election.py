@@ -79,7 +79,7 @@ class Election(Contender):
 
     def observe(self) -> Iteration[KeyValue]:
         """Yield the leader's key now, and again for each new leader and each new value."""
-        return Iteration(self._observe())
+        return Iteration(self._observe(), channel=self._channel)
 
     async def _observe(self) -> AsyncGenerator[KeyValue, None]:
         prefix = self._prefix

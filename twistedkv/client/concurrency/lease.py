@@ -10,7 +10,14 @@ from twisted.internet.task import LoopingCall, deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.client.awaitable import AwaitableDeferred, acquires, enters_block, is_cancellation, returns_deferred
+from twistedkv.client.awaitable import (
+    AwaitableDeferred,
+    acquires,
+    coroutine_function,
+    enters_block,
+    is_cancellation,
+    returns_deferred,
+)
 from twistedkv.client.kv.grants import grant_lease, revoke_lease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError
@@ -101,6 +108,7 @@ class Lease:
             self._keeping.cancel()
             await revoke_lease(self._channel, self.id)
 
+    @coroutine_function
     def when_lost(self) -> AwaitableDeferred[bool]:
         """Wait until the lease has ended, or may have, because no server was reachable for its TTL. Returns True."""
         waiting: AwaitableDeferred[bool] = AwaitableDeferred(lambda _: self._waiting.remove(waiting))

@@ -13,7 +13,7 @@ from weakref import WeakSet
 from twisted.internet import defer
 from twisted.python.failure import Failure
 
-from twistedkv.client.awaitable import AwaitableDeferred, returns_deferred
+from twistedkv.client.awaitable import AwaitableDeferred, coroutine_function, returns_deferred
 from twistedkv.client.concurrency.contender import Contender
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.kv.txn import GrantedLease
@@ -87,6 +87,7 @@ class Lock(Contender):
         # A comparison with revision 0 would be true for a key that does not exist.
         return created_at(self.key, self.revision if self._holder else -1)
 
+    @coroutine_function
     def acquire(self, timeout_s: float | timedelta | None = None, *, blocking: bool = True) -> AwaitableDeferred[bool]:
         """Wait until this client holds the lock, and return True. A cancelled or failed call leaves the queue.
 
@@ -100,6 +101,7 @@ class Lock(Contender):
         """
         return self._acquire_for(current_caller(), timeout_s, blocking)
 
+    @coroutine_function
     def release(self) -> AwaitableDeferred[None]:
         """Release the lock, which another task may have acquired. This does nothing if the lock is not held.
 
@@ -108,6 +110,7 @@ class Lock(Contender):
         """
         return self._release_for(current_caller())
 
+    @coroutine_function
     def __aenter__(self) -> AwaitableDeferred[Lock]:
         entering = self._acquire_for(current_caller(), is_block=True)
         return cast(AwaitableDeferred[Lock], entering.addCallback(lambda _: self))
@@ -147,7 +150,7 @@ class Lock(Contender):
                     self._release().addErrback(lambda _: None)
 
         reply = self._take_within(caller, inf if limit_s is None else limit_s, blocking)
-        reply.call, reply.take_back = "Lock.acquire", take_back
+        reply.take_back = take_back
         reply.addBoth(record)
         return reply
 

@@ -46,6 +46,7 @@ class Changes:
 
     def __init__(self, watcher: Watcher) -> None:
         self._watcher = watcher
+        self._channel = watcher._channel  # See coroutine_function.
         self._entered = False
         # The queue is not kept in the generator, because each loop gets a new generator.
         self._unread: deque[Change] = deque()
@@ -68,7 +69,7 @@ class Changes:
         self._watcher.cancel()
 
     def __aiter__(self) -> Iteration[Change]:
-        return Iteration(self._iterate(), self._unread.appendleft)
+        return Iteration(self._iterate(), self._unread.appendleft, self._channel)
 
     async def _iterate(self) -> AsyncGenerator[Change, None]:
         try:

@@ -66,7 +66,7 @@ class RangeReader:
         return f"<scan of {self.prefix.decode(errors='replace')!r}>"
 
     def __aiter__(self) -> Iteration[KeyValue]:
-        return Iteration(self.pairs())
+        return Iteration(self.pairs(), channel=self._channel)
 
     def skip_past(self, prefix: bytes) -> None:
         """Skip the remaining keys that start with ``prefix``."""
