@@ -318,6 +318,8 @@ def _function(definitions: list[_Function], owner: str, module: str) -> Iterator
     signatures = []
     for each, result in returns.items():
         keyword = "async def" if isinstance(each, ast.AsyncFunctionDef) else "def"
+        if "coroutine_function" in map(ast.unparse, each.decorator_list):
+            keyword, result = "async def", result.removeprefix("AwaitableDeferred[").removesuffix("]")
         marks = [f"@{text}\n" for text in map(ast.unparse, each.decorator_list) if text == "contextmanager"]
         signatures += [
             "".join(marks) + _signature(f"{keyword} {each.name}", _parameters(each, module), f" -> {result}")

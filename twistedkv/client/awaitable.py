@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import sys
+import warnings
 from collections.abc import AsyncGenerator, Awaitable, Callable, Container, Coroutine, Generator
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, cast
@@ -35,12 +36,14 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
         call: the method that has returned it, for errors.
         is_early: no asyncio loop was running when that method was called.
         take_back: called with the result if the caller is cancelled before it gets it; None: the result is dropped.
+        is_condition: programs test the result with ``if``, so a test of this object causes a warning.
         loops: the asyncio loops that may await an early call.
         forwarded_to: the loop that makes the call, if the method was called in another thread.
     """
 
     call = ""
     is_early = False
+    is_condition = False
     take_back: Callable[[T], object] | None = None
     loops: Container[object] = HOME_LOOPS
     forwarded_to: asyncio.AbstractEventLoop | None = None
@@ -53,6 +56,11 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
         def __getattr__(self, name: str) -> object:
             forgotten = f"; did you forget to await {self.call}(…)?" if self.call and name[0] != "_" else ""
             raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}{forgotten}")
+
+    def __bool__(self) -> bool:
+        if self.is_condition or self.forwarded_to is not None:
+            warnings.warn(f"{self.call}(…) is always true unless you await it", RuntimeWarning, stacklevel=2)
+        return True
 
     def __await__(self) -> Generator[Any, Any, T]:
         loop = running_loop()

@@ -79,7 +79,7 @@ class SerialExecutor:
             was_idle = not self._calls
             self._calls.append(partial(function, *arguments))
         if was_idle:
-            threading.Thread(target=self._work, name=self._name, daemon=True).start()
+            threading.Thread(target=self._work, name=self._name, daemon=False).start()
 
     def _work(self) -> None:
         while True:

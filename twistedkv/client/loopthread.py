@@ -107,6 +107,7 @@ class LoopThread:
         """Start the thread. No other greenlet may run meanwhile, because the caller's lock does not exclude them."""
         self._pending: dict[_Call[Any], bool] = {}
         self._error: BaseException | None = None  # Why the thread has ended.
+        self._is_exiting = False
         self._pid, self._creator = os.getpid(), threading.get_native_id()
         self._thread: threading.Thread | None = None
         ready = held_native_lock()
@@ -202,7 +203,9 @@ class LoopThread:
 
     def _select(self, select: Callable[[float | None], T], timeout_s: float | None) -> T:
         """Wait for the loop's sockets, and let the other greenlets of this native thread run."""
-        if threads_are_greenlets() and hasattr(self._selector, "fileno"):  # The selector is not that of gevent.
+        # Python crashes if it ends a native thread that is switching greenlets.
+        may_switch = threads_are_greenlets() and (self._is_greenlet or not self._is_exiting)
+        if may_switch and hasattr(self._selector, "fileno"):  # The selector is not that of gevent.
             import_module("gevent.select").select([self._selector], [], [], timeout_s)
             self._stop_in_child()
             return select(0)
@@ -278,6 +281,7 @@ class LoopThread:
             queues = [queue for queue in CleanupQueue.busy.copy() if queue.clock is running.reactor]
             await all_of([Deferred.fromCoroutine(queue.finish()) for queue in queues])
 
+        running._is_exiting = True
         running.start(lambda: Deferred.fromCoroutine(finish())).wait(FINISH_TIMEOUT_S)
 
     @classmethod

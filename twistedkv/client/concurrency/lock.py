@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from math import inf
 from typing import cast
-from weakref import WeakSet
+from weakref import WeakKeyDictionary
 
 from twisted.internet import defer
 from twisted.python.failure import Failure
@@ -23,7 +23,7 @@ from twistedkv.errors import KVError, LeaseNotFoundError
 from twistedkv.pb.keys import created_at
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import Compare, RangeRequest
-from twistedkv.scheduling.callers import Caller, current_caller
+from twistedkv.scheduling.callers import CallerIdentity, current_caller
 from twistedkv.scheduling.durations import in_seconds
 
 
@@ -37,19 +37,50 @@ class LockLostError(KVError):
 class _Holder:
     """The thread or task that has acquired a lock."""
 
-    caller: Caller
+    caller: CallerIdentity
     release_local: Callable[[], None]
     blocks: int = 0  # The depth of its `with` blocks.
+    has_loser: bool = False  # Whether another caller's `acquire` has failed meanwhile.
+
+
+class _ReleaseGuard:
+    """Keeps a caller whose ``acquire`` has failed from releasing the lock, but allows a handover to other callers."""
+
+    def __init__(self) -> None:
+        # For each context whose last `acquire` has failed: its job, and the holder at that time.
+        self._failures = WeakKeyDictionary[object, tuple[object, _Holder | None]]()
+
+    def failed(self, caller: CallerIdentity, holder: _Holder | None) -> None:
+        if holder is not None:
+            if holder.caller == caller:
+                return
+            holder.has_loser = True
+        self._failures[caller.context] = caller.job, holder
+
+    def forget(self, caller: CallerIdentity) -> None:
+        self._failures.pop(caller.context, None)
+
+    def refuses(self, caller: CallerIdentity, holder: _Holder | None) -> bool:
+        if holder is None or holder.caller == caller:
+            return False
+        # With asyncio.to_thread, a loser releases in another context. A block needs no handover to be released.
+        if holder.blocks and holder.has_loser:
+            return True
+        if caller.context not in self._failures:
+            return False
+        job, holder_then = self._failures[caller.context]
+        # A holder that has acquired with run_in_executor releases in any thread of the pool, even that of a loser.
+        return job == caller.job or (holder_then is holder and holder.caller.job is None)
 
 
 class Lock(Contender):
     """A lock that only one client holds at a time. ``async with`` acquires it, and releases it at the end.
 
-    Clients get the lock in the order in which they requested it. Tasks that share the object or its lease exclude each
-    other, too. It is compatible with ``tkv lock``, ``etcdctl lock`` and the locks of etcd's client libraries.
+    Clients get the lock in the order in which they requested it. Threads and tasks that share the object or its lease
+    exclude each other, too. It is compatible with ``tkv lock``, ``etcdctl lock`` and the locks of etcd's clients.
 
-    The lock is not reentrant, unless you have passed a lease. Then its holder can acquire it again, and holds it until
-    the first :meth:`release`, or the end of the outermost block.
+    The lock is not reentrant, unless you have passed a lease. Then a blocking :meth:`acquire` of the same object by its
+    holder succeeds, and the lock is held until the first :meth:`release`, or the end of the outermost block.
 
     Args:
         lease: the one with ``lease_id``, if it can tell whether it is alive.
@@ -70,7 +101,7 @@ class Lock(Contender):
         # Locks of one name on one lease have the same key, so the server cannot order them. A local lock does.
         self._local_group: object = lease_id
         self._holder: _Holder | None = None
-        self._failed = WeakSet[Caller]()  # The callers whose last call was an `acquire` that has failed.
+        self._guard = _ReleaseGuard()
         self._was_used = False
 
     def __repr__(self) -> str:
@@ -103,10 +134,11 @@ class Lock(Contender):
 
     @coroutine_function
     def release(self) -> AwaitableDeferred[None]:
-        """Release the lock, which another task may have acquired. This does nothing if the lock is not held.
+        """Release the lock, which another thread or task may have acquired. This does nothing if it is not held.
 
         Raises:
-            RuntimeError: this task's own :meth:`acquire` has failed, and another task holds the lock.
+            RuntimeError: another thread or task holds the lock, and the caller's last :meth:`acquire` has failed.
+                During the holder's ``with`` block, any caller's failed :meth:`acquire` counts.
         """
         return self._release_for(current_caller())
 
@@ -124,7 +156,11 @@ class Lock(Contender):
             await self._release()
 
     def _acquire_for(
-        self, caller: Caller, timeout_s: float | timedelta | None = None, blocking: bool = True, is_block: bool = False
+        self,
+        caller: CallerIdentity,
+        timeout_s: float | timedelta | None = None,
+        blocking: bool = True,
+        is_block: bool = False,
     ) -> AwaitableDeferred[bool]:
         """Acquire the lock. The caller is an argument, because a coroutine that starts here has another context."""
         if isinstance(timeout_s, bool):  # The first argument of threading.Lock.acquire is `blocking`.
@@ -137,25 +173,25 @@ class Lock(Contender):
         def record(result: bool | Failure) -> bool | Failure:
             if result is True and self._holder is not None:
                 self._holder.blocks += is_block
-                self._failed.discard(caller)
+                self._guard.forget(caller)
             else:
-                self._failed.add(caller)
+                self._guard.failed(caller, self._holder)
             return result
 
         def take_back(is_acquired: bool) -> None:
-            self._failed.add(caller)
             if is_acquired and self._holder is not None:
                 self._holder.blocks -= is_block
                 if self._holder is not earlier:
                     self._release().addErrback(lambda _: None)
+            self._guard.failed(caller, self._holder)
 
         reply = self._take_within(caller, inf if limit_s is None else limit_s, blocking)
-        reply.take_back = take_back
+        reply.take_back, reply.is_condition = take_back, True
         reply.addBoth(record)
         return reply
 
     @returns_deferred
-    async def _take_within(self, caller: Caller, timeout_s: float, blocking: bool) -> bool:
+    async def _take_within(self, caller: CallerIdentity, timeout_s: float, blocking: bool) -> bool:
         wait = blocking and timeout_s > 0
         taking = defer.Deferred.fromCoroutine(self._take(caller, wait))
         if wait and timeout_s < inf:
@@ -167,10 +203,10 @@ class Lock(Contender):
             raise TimeoutError(f"the lock was not acquired within {timeout_s:g} s")
         return False
 
-    async def _take(self, caller: Caller, wait: bool) -> bool:
+    async def _take(self, caller: CallerIdentity, wait: bool) -> bool:
         """Acquire the local lock, and then the one in the cluster."""
-        if self._holder is not None and self._holder.caller is caller and await self._reenter():
-            return True
+        if self._holder is not None and self._holder.caller == caller and await self._reenter():
+            return wait  # A try takes only a free lock, because the holder may have handed it to a worker.
         if not wait and self._is_locked_locally:
             return False
         try:
@@ -196,11 +232,11 @@ class Lock(Contender):
         return self._holder is holder
 
     @returns_deferred
-    async def _release_for(self, caller: Caller) -> None:
-        has_failed = caller in self._failed
-        self._failed.discard(caller)
-        if has_failed and self._holder is not None and self._holder.caller is not caller:
-            raise RuntimeError("cannot release the lock: the last acquire() of this thread or task has failed")
+    async def _release_for(self, caller: CallerIdentity) -> None:
+        is_refused = self._guard.refuses(caller, self._holder)
+        self._guard.forget(caller)
+        if is_refused:
+            raise RuntimeError("cannot release the lock after a failed acquire(): another thread or task holds it")
         if not self._was_used and self._is_locked_locally:
             raise RuntimeError("cannot release the lock: use the object that has acquired it")
         await self._release()

@@ -1,5 +1,6 @@
 """The results of ``acquire``, and locks whose object or lease is shared."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from datetime import timedelta
 from math import inf
@@ -71,6 +72,11 @@ class AcquireTests(LockCase):
         self.run_now(holder.release())
         self.assertIs(self.successResultOf(waiting), True)
 
+    def test_forgotten_await(self):
+        bool(trying := self.kv.lock("job").acquire(False))
+        self.assertEqual(len(self.flushWarnings([self.test_forgotten_await])), 1)
+        self.run_now(trying)
+
     def test_try_with_a_timeout(self):
         self.assertRaises(ValueError, self.kv.lock("job").acquire, 5, blocking=False)
 
@@ -96,11 +102,34 @@ class SharedObjectTests(LockCase):
             self.run_now(copy_context().run(lock.release))
             self.assertEqual(self.keys(), [])
 
-    def test_holder_releases_after_its_own_failed_try(self):
-        lock = self.acquired(self.kv.lock("job"))
-        self.assertFalse(self.run_now(lock.acquire(False)))
+    def test_jobs_of_a_pool(self):
+        """A job's failure counts against its thread only during one acquisition from outside the pool."""
+        lock, pool = self.kv.lock("job"), self.enterContext(ThreadPoolExecutor(1))
+
+        def job(*call):
+            return self.begin(pool.submit(*call).result())
+
+        self.acquired(lock)
+        job(lock.acquire, False)
+        self.failureResultOf(job(lock.release), RuntimeError)
+        job(lock.acquire, False)
         self.run_now(lock.release())
+        self.acquired(lock)
+        self.successResultOf(job(lock.release))
+        self.assertEqual([self.successResultOf(job(lock.acquire, False)) for _ in range(2)], [True, False])
+        self.successResultOf(job(lock.release))
         self.assertEqual(self.keys(), [])
+
+    def test_loser_releases_in_another_context_during_a_block(self):
+        lock = self.run_now(self.kv.lock("job").__aenter__())
+        self.run_now(copy_context().run(lock.acquire, False))
+        self.failureResultOf(copy_context().run(lock.release), RuntimeError)
+
+    def test_holder_releases_after_its_own_failed_try(self):
+        for lock in self.both_kinds():
+            self.assertFalse(self.run_now(self.acquired(lock).acquire(False)))
+            self.run_now(lock.release())
+            self.assertEqual(self.keys(), [])
 
     def test_release_leaves_a_waiting_task_in_the_queue(self):
         for lock in self.both_kinds():
