@@ -6,9 +6,9 @@ import inspect
 from collections import ChainMap, abc
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import MISSING, InitVar, is_dataclass, replace
+from dataclasses import MISSING, InitVar, is_dataclass
 from datetime import timedelta
-from functools import partial
+from functools import cache, partial
 from types import NoneType, UnionType
 from typing import (
     Annotated,
@@ -25,7 +25,7 @@ from typing import (
 )
 
 from twistedkv.client.settings.scalars import choices_of, plain_value, scalar_reader
-from twistedkv.client.settings.tree import AmbiguousKeyError, InvalidSettingsError, SettingNode, find_member
+from twistedkv.client.settings.tree import AmbiguousKeyError, InvalidSettingsError, SettingNode, find_members
 
 T = TypeVar("T")
 Reader = Callable[[SettingNode], Any]
@@ -78,7 +78,7 @@ class _ReaderBuilder:
             return SettingNode.untyped
         if origin in (Union, UnionType):
             options = [(option, self.reader(option, where)) for option in arguments if option is not NoneType]
-            read = options[0][1] if len(options) == 1 else partial(self._read_union, options)
+            read = options[0][1] if len(options) == 1 else self._typed_union(options)
             return lambda node: None if NoneType in arguments and node.is_null else read(node)
         if origin is tuple and arguments and arguments[-1] is not ...:
             return partial(_read_tuple, [self.reader(item, where) for item in arguments])
@@ -98,21 +98,30 @@ class _ReaderBuilder:
     def _read_record(self, kind: type, node: SettingNode) -> object:
         return self._records[kind](node)
 
-    def _read_union(self, options: list[tuple[Any, Reader]], node: SettingNode) -> object:
+    def _typed_union(self, options: list[tuple[Any, Reader]]) -> Reader:
         """Prefer the type that the value has in JSON: ``80`` is not a string, and ``007`` is not a number."""
-        if not any(_has_parts(option) for option, _ in options):
-            node = replace(node, children={}, paths={})
+        has_parts = any(_has_parts(option) for option, _ in options)
         kinds = [_json_type(option) for option, _ in options]
-        kind = node.json_type() if node.has_value or node.children or node.paths else dict
-        if kind is int and int not in kinds:
-            kind = float
-        if kind not in kinds:
-            return self._union([read for _, read in options])(node)
-        if None not in kinds and (kind in (bool, int) or (kind is float and str in kinds)):
-            return kind(cast(float, node.untyped()))  # pydantic would choose another type for the text.
-        # Stored text such as "yes" is a boolean, although it is not JSON.
-        fitting = (kind, None, bool) if kind is str and node.stored is not None else (kind, None)
-        return self._union([read for option, read in options if _json_type(option) in fitting])(node)
+
+        @cache
+        def reader_for(kind: type, is_stored: bool) -> Reader:
+            if kind is int and int not in kinds:
+                kind = float
+            if kind not in kinds:
+                return self._union([read for _, read in options])
+            if None not in kinds and (kind in (bool, int) or (kind is float and str in kinds)):
+                # pydantic would choose another type for the text.
+                return lambda node: int(node.text()) if kind is int else kind(cast(float, node.untyped()))
+            # Stored text such as "yes" is a boolean, although it is not JSON.
+            fitting = (kind, None, bool) if kind is str and is_stored else (kind, None)
+            return self._union([read for option, read in options if _json_type(option) in fitting])
+
+        def read(node: SettingNode) -> object:
+            node = node if has_parts else node.as_leaf()
+            kind = node.json_type() if node.has_value or node.children or node.paths else dict
+            return reader_for(kind, node.stored is not None)(node)
+
+        return read
 
     def _name(self, annotation: Any, where: str) -> Reader:
         """Return the reader for a mapping's names. It converts numbers, so that ``1`` and ``01`` are seen as equal."""
@@ -128,7 +137,7 @@ class _ReaderBuilder:
         return read
 
     def _union(self, readers: list[Reader]) -> Reader:
-        return partial(_read_first, readers)
+        return readers[0] if len(readers) == 1 else partial(_read_first, readers)
 
     def _sequence(self, kind: type, read: Reader) -> Reader:
         return lambda node: kind(_read_all(partial(read, item) for item in node.items()))
@@ -147,7 +156,7 @@ class _DataclassReader:
 
     def __call__(self, node: SettingNode, default: object = MISSING) -> object:
         """Read an instance. Missing keys keep the values of ``default``, if that is an instance."""
-        members = node.members()
+        members = find_members(node.members(is_record=True), self._readers)
         values = _read_all(partial(self._field, node, members, name, default) for name in self._readers)
         try:
             return self._kind(**dict(zip(self._readers, values, strict=True)))
@@ -163,7 +172,7 @@ class _DataclassReader:
         if default is MISSING and declared.default_factory is not MISSING:
             with suppress(TypeError):  # This fails for a nested class with required fields, which the keys may provide.
                 default = declared.default_factory()
-        member = find_member(members, name, self._readers)
+        member = members.get(name)
         if member is None or not (member.has_value or _has_parts(self._types[name])):
             return read(node.absent(name)) if default is MISSING else default
         return read(member, default) if isinstance(read, _DataclassReader) else read(member)
@@ -194,7 +203,7 @@ class _InputBuilder(_ReaderBuilder):
         return SettingNode.raw
 
     def _union(self, readers: list[Reader]) -> Reader:
-        return partial(_read_alternatives, readers)
+        return readers[0] if len(readers) == 1 else partial(_read_alternatives, readers)
 
     def _sequence(self, kind: type, read: Reader) -> Reader:
         return super()._sequence(list, read)
@@ -206,8 +215,7 @@ class _InputBuilder(_ReaderBuilder):
             return readers["root"]
 
         def read(node: SettingNode) -> dict[str, object]:
-            members = node.members()
-            found = {name: member for name in readers if (member := find_member(members, name, readers))}
+            found = find_members(node.members(is_record=True), readers)
             found = {name: member for name, member in found.items() if member.has_value or _has_parts(types[name])}
             values = _read_all(partial(readers[name], member) for name, member in found.items())
             return _required_sections(kind) | dict(zip(found, values, strict=True))
@@ -277,7 +285,7 @@ def _validate(kind: Any, read: Reader, node: SettingNode) -> object:
 
 def _key_of(detail: dict[str, Any], node: SettingNode) -> str:
     for name in map(str, detail.get("loc", ())):
-        if member := node.children.get(name) or node.paths.get(name) or find_member(node.children, name):
+        if member := node.children.get(name) or node.paths.get(name) or find_members(node.children, [name]).get(name):
             node = member
         # The last condition excludes a name that is the tag of a union.
         elif detail["type"] == "missing" and not node.has_value and name not in node.texts():

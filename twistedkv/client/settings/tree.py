@@ -5,16 +5,17 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import cache
 from itertools import pairwise
 from typing import Final
 
 from twistedkv.errors import Code, KVError
 
 _NO_JSON: Final = object()  # This marks the absence of a JSON value, because None is itself a JSON value.
+_JSON_START: Final = re.compile(r'\s*(?:[-\d"[{]|true|false|null|NaN|Infinity)')
 # Versions such as 1.10 and hashes such as 12e345 are valid numbers, but the number does not preserve their text.
-_NUMBER_OR_NAME: Final = re.compile(r"\d+\.\d+0|\d+[eE]\d+|NaN")
+_NUMBER_OR_NAME: Final = re.compile(r"\d+\.\d+0|\d+[eE]\d{3,}|\d{4,}[eE]\d+|NaN")
 
 
 class InvalidSettingsError(KVError, ValueError):
@@ -66,23 +67,28 @@ class SettingNode:
     ) -> SettingNode:
         """Return the root of the tree."""
         root = cls(prefix.decode(errors="replace"))
-        for key, value in sorted(values.items()):
-            node, path = root, key.removeprefix(prefix).decode(errors="replace")
-            leaf = cls(root.key + path, value, revision=revisions[key] if revisions else 0)
-            if path:
-                root._add_path(path if prefix.endswith(b"/") else path.removeprefix("/"), leaf)
-            for name in re.finditer("[^/]+", path):
-                node = node.children.setdefault(name[0], cls(root.key + path[: name.end()]))
-                if name.end() < len(path):
-                    node._add_path(path[name.end() + 1 :], leaf)
-                else:
-                    node.stored, node.revision = value, leaf.revision
-        return root
 
-    def _add_path(self, path: str, leaf: SettingNode) -> None:
-        is_folder = not leaf.stored and leaf.key.endswith("/") and "//" not in f"/{path}"  # Consul stores such keys.
-        if not is_folder:
-            self.paths[path] = leaf
+        @cache
+        def ancestors(folder: str) -> list[tuple[SettingNode, int]]:
+            """The nodes from the root to a folder, each with the position at which the rest of a path begins."""
+            found = [(root, int(folder.startswith("/") and not prefix.endswith(b"/")))]
+            for name in re.finditer("[^/]+", folder):
+                node = found[-1][0].children.setdefault(name[0], cls(root.key + folder[: name.end()]))
+                found.append((node, name.end() + 1))
+            return found
+
+        for key in sorted(values):
+            path = key.removeprefix(prefix).decode(errors="replace")
+            folder, slash, name = path.rpartition("/")
+            leaf = cls(root.key + path, values[key], revision=revisions[key] if revisions else 0)
+            for node, start in ancestors(folder + slash) if path else ():
+                if name or leaf.stored or "//" in f"/{path[start:]}":  # Consul stores a folder as an empty key.
+                    node.paths[path[start:]] = leaf
+            if name:
+                if other := node.children.get(name):  # Its key differs only in repeated slashes.
+                    leaf.children, leaf.paths = other.children, other.paths
+                node.children[name] = leaf
+        return root
 
     @property
     def has_value(self) -> bool:
@@ -97,6 +103,10 @@ class SettingNode:
         return self.stored.decode("utf-8-sig", "replace").strip() in ("", "null", "~")
 
     @property
+    def has_empty_value(self) -> bool:
+        return self.as_leaf().is_null or self._json() in ([], {})
+
+    @property
     def is_list_with_gaps(self) -> bool:
         """Whether the keys below this one may be a list from which an item was deleted."""
         return "0" in self.children and all(map(str.isdecimal, self.children)) and self.json_type() is dict
@@ -104,40 +114,54 @@ class SettingNode:
     def invalid(self, reason: str) -> InvalidSettingsError:
         return InvalidSettingsError({self.key: reason})
 
+    def as_leaf(self) -> SettingNode:
+        """Return this node without the keys below it."""
+        return replace(self, children={}, paths={}) if self.children or self.paths else self
+
     def absent(self, name: str) -> SettingNode:
         """Return a node for a key below this one that does not exist."""
         return SettingNode(f"{self.key.removesuffix('/')}/{name}" if self.key else name)
 
     def text(self) -> str:
         """Return the value without the byte order mark and the final line breaks that editors add."""
-        if not self.has_value:
-            raise self.invalid("the key is missing")
         if self.stored is None:
+            if not self.has_value:
+                raise self.invalid("the key is missing")
             return self.decoded if isinstance(self.decoded, str) else json.dumps(self.decoded)
-        with suppress(UnicodeDecodeError):
-            return self.stored.decode("utf-8-sig").rstrip("\r\n")
+        try:
+            return self.stored.decode().removeprefix("\N{BYTE ORDER MARK}").rstrip("\r\n")  # utf-8-sig is slow.
+        except UnicodeDecodeError:
+            pass  # This error contains the value, so it must not become the context of the next one.
         raise self.invalid("expected UTF-8 text")
 
     def raw(self) -> object:
         """Return the text, or the part of a JSON value as it is."""
         return self.text() if self.decoded is _NO_JSON else self.decoded
 
-    def members(self, *, has_leaves: bool = False) -> dict[str, SettingNode]:
-        """Return the parts of an object. Newer keys below this one override the members of its JSON value.
+    def members(self, *, has_leaves: bool = False, is_record: bool = False) -> dict[str, SettingNode]:
+        """Return the parts of an object. Newer keys below this one override the parts of its JSON value at any depth.
 
         Args:
             has_leaves: whether the members have no parts, so that a slash can only be a part of a name.
+            is_record: whether the members are fields, so that older keys may set those that the JSON value lacks.
         """
-        self._check_not_replaced()
         content = self._json() if self.has_value else {}
+        if not (is_record and isinstance(content, dict)):
+            self._check_overrides(self.paths.values())
         if not isinstance(content, dict):
             raise self.invalid("expected a JSON object")
-        decoded = {name: SettingNode(self.key, decoded=value) for name, value in content.items()}
-        return decoded | (self.paths if has_leaves else self.children)
+        keys = {path: node.as_leaf() for path, node in self.paths.items()} if has_leaves else self.children
+        members = {name: SettingNode(self.key, None, part, self.revision) for name, part in content.items()} | keys
+        for name in filter(keys.__contains__, content):
+            if keys[name].has_value or content[name] is None:
+                self._check_overrides([keys[name], *keys[name].paths.values()])
+            else:
+                members[name] = replace(keys[name], decoded=content[name], revision=self.revision)
+        return members
 
     def items(self) -> list[SettingNode]:
         """Return the parts of a list: the keys with an index below this one, or else the items of its JSON value."""
-        self._check_not_replaced()
+        self._check_overrides(self.paths.values())
         if indexes := sorted(filter(str.isdecimal, self.children), key=int):
             return [self.children[index] for index in indexes]
         content = self._json()
@@ -148,7 +172,9 @@ class SettingNode:
     def json_type(self) -> type:
         """Return the type that the content has in JSON. Keys are a list if their names count from 0."""
         if self.children or self.paths:
-            self._check_not_replaced()
+            if self.has_value and isinstance(content := self._json(), dict) and content:
+                return dict
+            self._check_overrides(self.paths.values())
             is_list = self.children and self.children.keys() == set(map(str, range(len(self.children))))
             return list if is_list else dict
         content = self._json()
@@ -156,18 +182,17 @@ class SettingNode:
 
     def untyped(self) -> object:
         """Return the content as a JSON value if it is one, and otherwise as text."""
-        kind = self.json_type()
         if self.children or self.paths:
             self.check_names()
-            if kind is list:
+            if self.json_type() is list:
                 return [item.untyped() for item in self.items()]
             if self.is_list_with_gaps:
                 raise AmbiguousKeyError(self.key, "this may be a mapping or a list with gaps; declare its type")
             members = self.members() if self.has_value and isinstance(self._json(), dict) else self.children
             return {name: child.untyped() for name, child in members.items()}
-        if kind is float and self.stored is not None and _NUMBER_OR_NAME.fullmatch(self.text()):
-            raise AmbiguousKeyError(self.key, "this may be a number or a string; declare it as float or as str")
         content = self._json()
+        if isinstance(content, float) and self.stored is not None and _NUMBER_OR_NAME.fullmatch(self.text()):
+            raise AmbiguousKeyError(self.key, "this may be a number or a string; declare it as float or as str")
         return self.text() if content is _NO_JSON else content
 
     def check_names(self) -> None:
@@ -177,15 +202,28 @@ class SettingNode:
                 advice = f"store {self.key!r} as one JSON value, or declare a type such as dict[str, str]"
                 raise AmbiguousKeyError(leaf.key, f"a slash may belong to a name or separate two names; {advice}")
 
-    def _check_not_replaced(self) -> None:
-        """Refuse a value that was put over the keys below it, which would otherwise hide it.
+    def _check_overrides(self, keys: Collection[SettingNode]) -> None:
+        """Refuse keys below this one that would hide a newer value, or that replace only a part of a JSON array.
 
-        An object and the keys that override its members may have one revision, as after an export and an import.
+        After an export and an import, all have one revision. Only an object or an empty value then counts as older.
         """
-        for leaf in self.paths.values() if self.revision else ():
-            if leaf.revision < self.revision or (leaf.revision == self.revision and not isinstance(self._json(), dict)):
-                reason = f"the value conflicts with keys such as {leaf.key!r}; delete either it or the keys below it"
-                raise AmbiguousKeyError(self.key, reason)
+        if not (keys and self.has_value):
+            return
+        content = self._json()
+        oldest = min((key for key in keys if key.has_value), key=lambda key: key.revision, default=self)
+        is_tie = 0 < oldest.revision == self.revision and not (isinstance(content, dict) or self.has_empty_value)
+        is_partial = isinstance(content, list) and any(map(str.isdecimal, self.children)) and not self._covers(content)
+        if oldest.revision < self.revision or is_tie or is_partial:
+            reason = f"the value conflicts with keys such as {oldest.key!r}; delete either it or the keys below it"
+            raise AmbiguousKeyError(self.key, reason)
+
+    def _covers(self, content: object) -> bool:
+        """Whether each part of a JSON value has a key below this one."""
+        parts = dict(enumerate(content)) if isinstance(content, list) else content
+        return not isinstance(parts, dict) or all(
+            (child := self.children.get(str(name))) and (child.has_value or child._covers(part))
+            for name, part in parts.items()
+        )
 
     def texts(self) -> Iterator[str]:
         """Yield the values of this key and of the keys below it."""
@@ -198,29 +236,39 @@ class SettingNode:
         if self.decoded is not _NO_JSON:
             return self.decoded
         text = self.text()
-        with suppress(ValueError, RecursionError):
-            return json.loads(text)
-        return _NO_JSON
+        try:
+            return json.loads(text) if _JSON_START.match(text) else _NO_JSON  # A failure of the parser is slow.
+        except (ValueError, RecursionError):
+            return _NO_JSON
 
 
-def find_member(members: Mapping[str, SettingNode], name: str, fields: Collection[str] = ()) -> SettingNode | None:
-    """Return the member with a field's name, which may be spelled like ``pool-size`` or ``POOL_SIZE``.
+def find_members(members: Mapping[str, SettingNode], fields: Collection[str]) -> dict[str, SettingNode]:
+    """Return the member of each field that has one. It may be spelled like ``pool-size`` or ``POOL_SIZE``.
 
-    Different values in several spellings are ambiguous, unless the exact name was written last.
-
-    Args:
-        fields: the names of all fields. A member with the exact name of another field belongs only to that field.
+    A member with the exact name of a field belongs only to that field.
     """
-    similar = (other for other in members if _normalized(other) == _normalized(name))
-    found = [members[other] for other in similar if other == name or other not in fields]
-    exact = members.get(name)
-    if exact and all(other is exact or 0 < other.revision < exact.revision for other in found):
+    found: dict[str, SettingNode] = {}
+    others: dict[str, list[SettingNode]] = {}
+    for name, member in members.items():
+        if name in fields:
+            found[name] = member
+        else:
+            others.setdefault(_normalized(name), []).append(member)
+    for name in fields if others else ():
+        if similar := others.get(_normalized(name)):
+            found[name] = _choose_spelling(name, found.get(name), similar)
+    return found
+
+
+def _choose_spelling(name: str, exact: SettingNode | None, similar: list[SettingNode]) -> SettingNode:
+    """Different values in several spellings are ambiguous, unless the exact name was written last."""
+    if exact and all(0 < other.revision < exact.revision for other in similar):
         return exact
-    for one, other in pairwise(found):
+    for one, other in pairwise([*similar, exact] if exact else similar):
         if (one.stored, one.decoded, one.paths) != (other.stored, other.decoded, other.paths):
             raise AmbiguousKeyError(one.key, f"{other.key!r} also sets the field {name}; keep only one spelling")
-    return found[0] if found else None
+    return similar[0]
 
 
 def _normalized(name: str) -> str:
-    return re.sub("[-. ]", "_", name.lower())
+    return name.lower().replace("-", "_").replace(".", "_").replace(" ", "_")

@@ -101,7 +101,7 @@ class SettingsTests(ChangeCase):
             async def read(mirror=mirror):
                 try:
                     async with mirror:
-                        return json.dumps(mirror.current.item, sort_keys=True)
+                        return json.dumps(mirror.current.item, sort_keys=True, default=vars)
                 except InvalidSettingsError as error:
                     self.assertIn(f"{prefix}item", str(error))
                     return None
@@ -130,7 +130,7 @@ class SettingsTests(ChangeCase):
         for number, (annotation, value) in enumerate(
             [
                 (dict, {"version": "1.10"}),
-                (float | str, "1e3"),
+                (float | str, "12e345"),
                 (Any, {"/": "a", "/api": "b"}),
                 (Any, {"0": "a", "2": "b"}),
                 (dict[int, str], {"1": "a", "01": "b"}),
@@ -163,6 +163,39 @@ class SettingsTests(ChangeCase):
         self.put("t/item", '{"a": 1, "b": 2}')
         self.assertIn("t/item", self.load({"a": 3}, "t/"))
         self.assertEqual(self.mirrored(dict[str, int], "t/"), {'{"a": 3, "b": 2}'})
+
+    def test_value_and_keys(self):
+        """A JSON value and the keys below it, written in this order, lose no part silently."""
+        record = make_dataclass("Record", [("p", int, 0), ("q", int, 0)])
+        outer = make_dataclass("Outer", [("a", record)])
+        for number, (types, writes, expected) in enumerate(
+            [
+                ([list[int], Any], {"": [1, 2], "/2": 3}, None),
+                ([list[int], Any], {"": [1, 2], "/0": 3}, None),
+                ([list[int], Any], {"": [1], "/0": 3, "/1": 4}, [3, 4]),
+                ([list[record], Any], {"": [{"p": 1, "q": 2}], "/0/p": 3}, None),
+                ([dict[str, list[int]], Any], {"": {"a": [1, 2]}, "/a/1": 3}, None),
+                ([dict[str, dict], outer, Any], {"": {"a": {"p": 1, "q": 2}}, "/a/p": 9}, {"a": {"p": 9, "q": 2}}),
+                ([record, record | str], {"/p": 1, "": {"q": 2}}, {"p": 1, "q": 2}),
+                ([record], {"/p": 1, "": {"p": 2}}, None),
+                ([outer], {"/a/p": 1, "": {"a": {"q": 2}}}, {"a": {"p": 1, "q": 2}}),
+                ([outer], {"/a/p": 1, "": {"a": {"p": 2}}}, None),
+                ([outer], {"/a/p": 1, "": {"a": None}}, None),
+            ]
+        ):
+            for path, value in writes.items():
+                self.put(f"{number}/item{path}", json.dumps(value))
+            for annotation in types:
+                self.assertEqual(self.mirrored(annotation, f"{number}/"), {expected and json.dumps(expected)}, writes)
+
+    def test_list_and_items_of_one_revision(self):
+        for number, (value, expected) in enumerate([("[]", '["a"]'), ('["b"]', None)]):
+            self.load_file(json.dumps({"item": value, "item/0": "a"}), "a.json", f"--to={number}/")
+            self.assertEqual(self.mirrored(list[str], f"{number}/"), {expected})
+
+    def test_exponent(self):
+        self.assertIn("item/n", self.load_file('item: {n: "1e6"}', "a.yaml", "--to=s/"))
+        self.assertEqual(self.mirrored(dict), {'{"n": 1000000.0}'})
 
     def test_overrides(self):
         """The exact name overrides an older spelling, and a key overrides an object of the same revision."""

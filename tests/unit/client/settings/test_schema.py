@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from cProfile import Profile
 from dataclasses import InitVar, dataclass, field, make_dataclass
 from datetime import date, timedelta
 from decimal import Decimal
@@ -76,6 +77,16 @@ def classes_with(annotation):
 class SchemaTests(SynchronousTestCase):
     def problems(self, kind, values):
         return self.assertRaises(InvalidSettingsError, read, kind, values).problems
+
+    def test_work_for_each_key_is_small(self):
+        """Each change reads all keys in the loop that also renews leases. Calls are counted, because time varies."""
+        wide = make_dataclass("Wide", [(f"field_{number}", int) for number in range(300)])
+        stored = {b"x/field-%d" % number: b"1" for number in range(300)}
+        for kind in *classes_with(wide), *classes_with(dict[str, int | str]):
+            reader = settings_reader(kind)
+            with Profile() as profile:
+                reader(SettingNode.of(b"", stored))
+            self.assertLess(sum(entry.callcount for entry in profile.getstats()), 90 * len(stored))
 
     def test_valid_values_are_accepted(self):
         """Dataclasses and pydantic models accept the same values, also with a byte order mark and a line break."""
