@@ -7,7 +7,6 @@ import os
 import re
 import signal
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, NoReturn
@@ -20,6 +19,7 @@ from twistedkv.agent.reads import TrackedReads, text_of
 from twistedkv.agent.retries import RetryReporter
 from twistedkv.agent.supervisor import SignalForwarder
 from twistedkv.agent.supervisor.restarts import RestartLock, RestartTiming, Supervisor
+from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.settings.tree import AmbiguousKeyError, SettingNode
 from twistedkv.client.transport.channel import Channel
 from twistedkv.commanderrors import CommandError
@@ -39,13 +39,21 @@ _MAX_VARIABLE_BYTES: Final = 131_071  # The longest NAME=VALUE that a program ca
 
 
 def variables_of(
-    pairs: Mapping[bytes, bytes], prefix: bytes, allowed: Sequence[str], separator: str = "_", name_prefix: str = ""
+    pairs: Mapping[bytes, bytes],
+    prefix: bytes,
+    allowed: Sequence[str],
+    separator: str = "_",
+    name_prefix: str = "",
+    revisions: Mapping[bytes, int] | None = None,
+    earlier: Mapping[str, str] | None = None,
 ) -> dict[str, str]:
     """The variables for the keys below a prefix: ``db/pool-size`` becomes ``DB_POOL_SIZE``.
 
     Args:
         separator: replaces each slash. With any other than ``_``, a list becomes one variable with a JSON array.
         name_prefix: the beginning of each name.
+        revisions: the revision of each key's last change.
+        earlier: the variables that these will override.
 
     Raises:
         CommandError: a key cannot be a variable.
@@ -54,7 +62,7 @@ def variables_of(
     sources: dict[str, str] = {}
     # Consul stores a folder as an empty key with a final slash.
     pairs = {key: value for key, value in pairs.items() if value or not key.endswith(b"/")}
-    for key, value in pairs.items() if separator == "_" else _with_json_lists(pairs, prefix):
+    for key, value in pairs.items() if separator == "_" else _with_json_lists(pairs, prefix, revisions):
         path = re.sub(rb"[. -]", b"_", key.removeprefix(prefix).lstrip(b"/")).upper().decode("latin-1")
         name = name_prefix + path.replace("/", separator)
         shown = printable(key)
@@ -71,10 +79,26 @@ def variables_of(
         if len(name) + 1 + len(value) > _MAX_VARIABLE_BYTES:
             raise CommandError(f"the value of {shown} is too long for a variable, which can have 128 KiB")
         variables[name], sources[name] = text_of(key, value), shown
+    if earlier and separator != "_":
+        _check_overrides(sources, earlier, separator)
     return variables
 
 
-def _with_json_lists(pairs: Mapping[bytes, bytes], prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
+def _check_overrides(sources: Mapping[str, str], earlier: Mapping[str, str], separator: str) -> None:
+    """Refuse a variable together with one of its parts, such as ``DB`` and ``DB__HOST``. Libraries may drop either."""
+
+    def parents(name: str) -> list[str]:
+        return [name[: found.start()] for found in re.finditer(separator, name)]
+
+    folders = {parent: name for name in earlier for parent in parents(name)}
+    for name, shown in sources.items():
+        if other := folders.get(name) or next(filter(earlier.__contains__, parents(name)), None):
+            raise CommandError(f"{shown} cannot override {other} of an earlier prefix; store both in the same form")
+
+
+def _with_json_lists(
+    pairs: Mapping[bytes, bytes], prefix: bytes, revisions: Mapping[bytes, int] | None
+) -> Iterator[tuple[bytes, bytes]]:
     """Replace the keys of each list by a JSON array, because libraries read ``HOSTS__0`` as a member of a mapping."""
     for key, value in pairs.items():
         text_of(key, value)  # This refuses binary values, also in lists.
@@ -85,14 +109,18 @@ def _with_json_lists(pairs: Mapping[bytes, bytes], prefix: bytes) -> Iterator[tu
         if not node.children:
             yield key, node.stored or b""
         elif _is_list(node):
+            if path := next((path for path in node.paths if "-" in path), None):
+                say(f"{node.key}/{path} is in a list, where names are not converted; a field needs _ instead of -")
             yield key, json.dumps(_json_content(node), ensure_ascii=False).encode()
         else:
             for name, child in node.children.items():
                 yield from flatten(child, key + b"/" + name.encode())
 
     try:
-        for name, child in SettingNode.of(prefix, pairs).children.items():
+        for name, child in SettingNode.of(prefix, pairs, revisions).children.items():
             yield from flatten(child, prefix + name.encode())
+    except AmbiguousKeyError as error:
+        raise CommandError(f"{printable(error.key.encode())}: {error.reason}") from None
     except RecursionError:
         raise CommandError(f"the keys below {printable(prefix)} are nested too deeply") from None
 
@@ -100,7 +128,7 @@ def _with_json_lists(pairs: Mapping[bytes, bytes], prefix: bytes) -> Iterator[tu
 def _is_list(folder: SettingNode) -> bool:
     """Whether a folder is a list. Raises CommandError if that is uncertain."""
     shown = printable(folder.key.encode())
-    if folder.has_value:
+    if folder.has_value and not folder.has_empty_value:
         raise CommandError(f"the value of {shown} conflicts with the keys below it; delete either it or those keys")
     if folder.is_list_with_gaps:
         raise CommandError(f"{shown} may be a mapping or a list with gaps; store it as one JSON value")
@@ -110,9 +138,11 @@ def _is_list(folder: SettingNode) -> bool:
 def _json_content(node: SettingNode) -> object:
     """The content of a list, or of one of its parts."""
     if not node.children:
-        with suppress(AmbiguousKeyError):
+        try:
             if node.json_type() is not str:
                 return node.untyped()
+        except AmbiguousKeyError:
+            say(f"{node.key} may be a number, but is passed as a string; to choose, store its list as one JSON value")
         return _text(node)
     if not _is_list(node):
         return {name: _json_content(child) for name, child in node.children.items()}
@@ -146,7 +176,13 @@ class ProgramEnvironment:
             # The prefix settings/shop must not match settings/shopping.
             folder = prefix + b"/" if prefix[-1:].isalnum() else prefix
             pairs = await self._reads.read(folder, True)
-            variables |= variables_of(pairs, folder, self.allowed, self.separator, self.name_prefix)
+            revisions = None
+            if self.separator != "_":
+                reader = RangeReader(self.channel, folder, self._reads.revision, keys_only=True)
+                revisions = {pair.key: pair.mod_revision async for page in reader.pages() for pair in page}
+            variables |= variables_of(
+                pairs, folder, self.allowed, self.separator, self.name_prefix, revisions, variables
+            )
         size = sum(len(os.fsencode(name + value)) + 10 for name, value in {**os.environ, **variables}.items())
         # The size includes "=", NUL and a pointer for each variable. The limit leaves room for the arguments.
         if size > os.sysconf("SC_ARG_MAX") - _MAX_VARIABLE_BYTES:

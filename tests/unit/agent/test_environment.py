@@ -6,12 +6,17 @@ import json
 import os
 
 from tests.support.clientside.memorycommands import MemoryCommandCase
-from twistedkv.agent import retries
+from twistedkv.agent import environment, retries
 from twistedkv.agent.environment import ProgramEnvironment, variables_of
 from twistedkv.commanderrors import CommandError
 
 
 class VariableTests(MemoryCommandCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.said: list[str] = []
+        self.patch(environment, "say", self.said.append)
+
     def test_names(self) -> None:
         """Later prefixes override, a prefix ends at a slash, and folders are left out."""
         for key, value in {"a/db/pool-size": "1", "a/x.y": "2", "a/db/": "", "ab/z": "3", "b/x y": "4"}.items():
@@ -26,6 +31,36 @@ class VariableTests(MemoryCommandCase):
         found = self.run_now(ProgramEnvironment(self.channel(), ["a", "b"], [], "__", "S_").read())
         self.assertEqual(found, {"S_DB__POOL_SIZE": "x", "S_HOSTS": '["x"]', "S_PAGES__404": "x", "S_PATH": "x"})
         self.assertRaises(CommandError, variables_of, {b"a/preload": b"x"}, b"a/", [], "_", "LD_")
+
+    def nested(self, *prefixes: str) -> dict[str, str]:
+        return self.run_now(ProgramEnvironment(self.channel(), prefixes, [], "__").read())
+
+    def assert_refused(self, key: str, *prefixes: str) -> None:
+        reading = self.begin(ProgramEnvironment(self.channel(), prefixes, [], "__").read())
+        self.assertIn(key, self.failureResultOf(reading, CommandError).getErrorMessage())
+
+    def test_empty_value(self) -> None:
+        """Keys replace an older empty value, but do not hide a newer one."""
+        for empty, key, expected in ("[]", "0", {"X": '["v"]'}), ("{}", "y", {"X__Y": "v"}):
+            self.put(f"{key}/x", empty)
+            self.put(f"{key}/x/{key}", "v")
+            self.assertEqual(self.nested(key), expected)
+            self.put(f"{key}/x", empty)
+            self.assert_refused(f"{key}/x", key)
+
+    def test_prefixes_with_different_forms(self) -> None:
+        """An override that a library would ignore is refused by name."""
+        for key in ("a/db/host", "a/hosts/0", "b/db", "c/hosts/1"):
+            self.put(key, "{}")
+        self.assert_refused("b/db", "a", "b")
+        self.assert_refused("c/hosts/1", "a", "c")
+        self.assert_refused("a/db/host", "b", "a")
+
+    def test_uncertain_items_get_a_warning(self) -> None:
+        for key, value in ("a/b/0", b"0.50"), ("a/b/0/pool-size", b"3"):
+            variables_of({key.encode(): value, b"a/c-d/0": b"0.5"}, b"a/", [], "__")
+            self.assertIn(key, self.said.pop())
+            self.assertEqual(self.said, [])
 
     def test_lists(self) -> None:
         """A list is one JSON array with a separator, and a variable for each item without one."""
