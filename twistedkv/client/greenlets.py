@@ -28,6 +28,11 @@ def threads_are_greenlets() -> bool:
     return gevent() is not None and gevent().monkey.is_module_patched("threading")
 
 
+def has_hub() -> bool:
+    """Whether this native thread has started an event loop of gevent, which must have been imported."""
+    return gevent()._hub_local.get_hub_if_exists() is not None
+
+
 def unpatched(module: str, name: str) -> Any:
     """An attribute of an imported module, as it is without gevent."""
     return gevent().monkey.get_original(module, name) if gevent() else getattr(sys.modules[module], name)

@@ -25,7 +25,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.client.asyncioreactor import LoopReactor
 from twistedkv.client.awaitable import AwaitableDeferred, Iteration, running_loop
-from twistedkv.client.greenlets import gevent, held_lock, held_native_lock, threads_are_greenlets, unpatched
+from twistedkv.client.greenlets import gevent, has_hub, held_lock, held_native_lock, threads_are_greenlets, unpatched
 from twistedkv.scheduling.cleanup import FINISH_TIMEOUT_S, CleanupQueue
 from twistedkv.scheduling.deferreds import all_of
 from twistedkv.scheduling.durations import in_seconds
@@ -203,8 +203,9 @@ class LoopThread:
 
     def _select(self, select: Callable[[float | None], T], timeout_s: float | None) -> T:
         """Wait for the loop's sockets, and let the other greenlets of this native thread run."""
-        # Python crashes if it ends a native thread that is switching greenlets.
-        may_switch = threads_are_greenlets() and (self._is_greenlet or not self._is_exiting)
+        # A native thread uses gevent only if it has greenlets. Starting a hub during patch_all() can deadlock, and
+        # Python can crash at its exit if such a thread is switching greenlets.
+        may_switch = threads_are_greenlets() and (self._is_greenlet or (has_hub() and not self._is_exiting))
         if may_switch and hasattr(self._selector, "fileno"):  # The selector is not that of gevent.
             import_module("gevent.select").select([self._selector], [], [], timeout_s)
             self._stop_in_child()

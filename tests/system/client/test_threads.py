@@ -54,6 +54,26 @@ if os.fork() == 0:
     os._exit(0)
 print(kv.get("a"))
 """
+_PATCHES_LATE = """
+import sys
+from twistedkv.client import BlockingClient
+from twistedkv.client.greenlets import has_hub
+from twistedkv.client.loopthread import LoopThread
+
+kv = BlockingClient(sys.argv[1])
+kv.get("a")
+from gevent import monkey; monkey.patch_all()
+kv.get("a")
+print(LoopThread.current().run(has_hub))
+"""
+_EXITS_DURING_A_CALLBACK = """
+from gevent import monkey, sleep; monkey.patch_all()
+from twistedkv.client.greenlets import SerialExecutor
+
+executor = SerialExecutor("changes")
+executor.submit(sleep, 0.1)
+executor.submit(print, "done")
+"""
 
 
 class ThreadTests(ProgramCase):
@@ -134,3 +154,10 @@ class GeventTests(ProgramCase):
 
     def test_first_call_in_the_thread_pool(self) -> None:
         self.assert_works("pool")
+
+    def test_native_thread_starts_no_hub_without_need(self) -> None:
+        program = self.python("-Wignore", "-c", _PATCHES_LATE, self.server.endpoint)
+        self.assertEqual(program.communicate(timeout=HANG_S), ("False\n", ""))
+
+    def test_callbacks_finish_at_the_exit(self) -> None:
+        self.assertEqual(self.python("-c", _EXITS_DURING_A_CALLBACK).communicate(timeout=HANG_S), ("done\n", ""))
