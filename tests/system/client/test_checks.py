@@ -66,10 +66,10 @@ class KindTests(ServerCase):
     def test_tcp_to_itself(self) -> None:
         """A closed port fails even if the system happens to choose it as the source, which connects it to itself."""
         LoopThread.current()  # its event loop needs sockets of its own
-        with socket.socket() as port:
-            port.bind(("127.0.0.1", 0))
-            self.patch(socket, "socket", lambda *_: port)
-            self.assertRaises(ConnectionRefusedError, Check(f"tcp://127.0.0.1:{port.getsockname()[1]}").run)
+        port = socket.socket()  # The loop closes it. Closing it here could leave its descriptor in the loop's selector.
+        port.bind(("127.0.0.1", 0))
+        self.patch(socket, "socket", lambda *_: port)
+        self.assertRaises(ConnectionRefusedError, Check(f"tcp://127.0.0.1:{port.getsockname()[1]}").run)
 
     def test_command(self) -> None:
         """A command passes with status 0, and one that hangs is killed with its children."""
