@@ -20,6 +20,7 @@ from twistedkv.raft.candidate import RESPONSE_TO, TRANSFER, Candidate
 from twistedkv.raft.confchange import ConfChange
 from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.follower import Follower
+from twistedkv.raft.invariants import check_invariants
 from twistedkv.raft.leading.leader import Leader
 from twistedkv.raft.leading.readindex import ReadRequest
 from twistedkv.raft.log import RaftLog
@@ -282,6 +283,9 @@ class RaftNode(RaftState):
         3. Apply ``snapshot`` or ``committed``.
         4. Serve each of ``read_states`` when its index is applied.
         5. Call :meth:`advance`.
+
+        Raises:
+            InvariantError: the node's state is inconsistent, see :mod:`twistedkv.raft.invariants`.
         """
         if self._taken is not None:
             raise InvariantError("ready() was called twice without advance()")
@@ -289,6 +293,7 @@ class RaftNode(RaftState):
         if self._as_leader is not None:
             self._as_leader.serve_reads()
             self._as_leader.commit_alone()
+        check_invariants(self, self._hard_state)
         hard_state = None
         must_sync = log.stable < log.last_index
         if self._hard_state != (self.term, self.vote, log.committed):

@@ -69,7 +69,7 @@ class Progress:
         """Start sending a snapshot at ``index``."""
         self._enter(ProgressState.SNAPSHOT)
         self.pending_snapshot = index
-        self.next = index + 1
+        self.next = max(index, self.match) + 1  # The member may have entries that the leader has not applied yet.
         self.sent_commit = index
 
     def _enter(self, state: ProgressState) -> None:

@@ -184,7 +184,7 @@ class SendingTests(ReplicationCase):
         """The next snapshot for it is created some seconds later, because each one is a copy of the whole state."""
         self.lead()
         progress = self.member.wal.node.progress[2]
-        progress.become_snapshot(50)
+        progress.become_snapshot(self.member.state.applier.applied_index)
         self.replication.snapshot_sent(2, ok=False)
         self.keep_leading(SNAPSHOT_RETRY_S - 1)
         self.assertIs(progress.state, ProgressState.SNAPSHOT)
