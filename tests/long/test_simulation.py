@@ -225,6 +225,14 @@ class LackingSafeguardTests(SeedsCase):
         """A leader that is stuck holds up the cluster."""
         self.assert_noticed("handover", "no progress|does not expire")
 
+    def test_order_of_read_rounds(self) -> None:
+        """If an answer confirms later rounds, too, their reads miss the writes in between."""
+        self.assert_noticed("order-of-read-rounds", "was there before the question")
+
+    def test_ids_of_read_rounds(self) -> None:
+        """So do reads that take a repeated answer for their own."""
+        self.assert_noticed("ids-of-read-rounds", "was there before the question")
+
     def test_limit_of_reads(self) -> None:
         """Clients that do not read fill the memory."""
         self.assert_noticed("limit-of-reads", "bytes of (small|large) reads|unread events")

@@ -210,6 +210,18 @@ def _limits_even_of_root(limits: UserLimits, user: str) -> Any:
     return limits_from([each for each in limits.applier.quotas.all() if each.every_user or each.user == user])
 
 
+_count_confirmed = ReadIndexQueue._count_confirmed
+
+
+def _confirm_later_rounds(reads: ReadIndexQueue, context: bytes) -> int:
+    return len(reads._rounds) if _count_confirmed(reads, context) else 0
+
+
+def _confirm_the_oldest_round(reads: ReadIndexQueue, context: bytes) -> int:
+    """Assumes that each answer arrives once and in order."""
+    return min(len(reads._rounds), 1)
+
+
 def _nothing(*_: object) -> None:
     """Takes the place of a safeguard."""
 
@@ -229,6 +241,8 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "doubt-of-the-clock": [(_History, "clock_range", lambda _, now: ClockRange.of(now))],
         "new-address": [(PeerAddress, "_differs", lambda _: False)],
         "handover": [(Watchdog, "_judge", lambda _: StuckReason.NO)],
+        "order-of-read-rounds": [(ReadIndexQueue, "_count_confirmed", _confirm_later_rounds)],
+        "ids-of-read-rounds": [(ReadIndexQueue, "_count_confirmed", _confirm_the_oldest_round)],
         "limit-of-reads": [(MemoryAccount, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],
         "limit-of-v2-events": [(V2History, "_trim", _nothing)],

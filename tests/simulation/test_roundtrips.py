@@ -46,8 +46,7 @@ class Step(NamedTuple):
     name: str
     at_leader: int
     elsewhere: int
-    # Linearizable reads are confirmed in rounds, and an agent writes its instances in rounds. This many parts of the
-    # operation may first wait for an earlier round: that of another client, or one that confirms a leader with leases.
+    # An agent writes its instances in rounds. This many parts of the operation may first wait for an earlier round.
     rounds: int = 0
 
 
@@ -184,7 +183,7 @@ class User:
 
 KEYS = (
     Step("put", 1, 2),
-    Step("get", 1, 2, rounds=1),
+    Step("get", 1, 2),
     Step("serializable_get", 0, 0),
     Step("transaction", 1, 2),
     Step("delete", 1, 2),
@@ -204,9 +203,9 @@ LEASES_AND_LOCKS = (
 )
 KEYS_WITH_TTL = (
     Step("python_put_with_ttl", 2, 4),
-    Step("http_put_with_ttl", 3, 6, rounds=1),
-    Step("http_renew_ttl", 1, 3, rounds=1),
-    Step("http_get_with_ttl", 1, 3, rounds=1),
+    Step("http_put_with_ttl", 3, 6),
+    Step("http_renew_ttl", 1, 3),
+    Step("http_get_with_ttl", 1, 3),
     Step("v2_put_with_ttl", 1, 2),
     Step("v2_renew_ttl", 1, 2),
     Step("v2_get_with_ttl", 0, 0),
@@ -217,8 +216,8 @@ AGENT = (
     Step("agent_maintenance", 1, 2),
     Step("agent_deregister", 3, 6, rounds=1),
 )
-IMPORT = (Step("import_keys", 5, 10, rounds=4), Step("import_keys_with_ttls", 6, 12, rounds=4))
-LOGIN = (Step("log_in", 2, 4, rounds=1),)
+IMPORT = (Step("import_keys", 5, 10), Step("import_keys_with_ttls", 6, 12))
+LOGIN = (Step("log_in", 2, 4),)
 
 
 async def enable_auth(world):
@@ -280,11 +279,7 @@ class RoundTripTests(DistantCase):
         wrong = {}
         for (step, role, clients), counted in self.counts(steps).items():
             expected, per_round = (step.at_leader, 1) if role == "leader" else (step.elsewhere, 2)
-            if (
-                not expected
-                <= counted
-                <= expected + (step.rounds * per_round if clients > 1 or role == "leader" else 0)
-            ):
+            if not expected <= counted <= expected + (step.rounds * per_round if clients > 1 else 0):
                 wrong[step.name, role, clients] = counted
         self.assertEqual(wrong, {})
 

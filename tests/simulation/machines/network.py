@@ -37,6 +37,9 @@ class Quality:
 
 PERFECT = Quality()
 
+_READ_MESSAGES = (MessageType.READ_INDEX, MessageType.READ_INDEX_RESPONSE)
+_LATEST_COPY_S = 3.0  # A copy may arrive after an election.
+
 
 class Observer(Protocol):
     """Is notified of messages and events; see :class:`tests.simulation.world.World`."""
@@ -159,6 +162,17 @@ class SimulatedNetwork:
             self._arrive(source.me, port, batch)
         return True
 
+    def maybe_repeat_late(self, source: int, target: int, message: bytes) -> None:
+        """If the network repeats messages at all, often deliver a copy of this one after many later ones."""
+        port = self._ports.get(target)
+        if (
+            self.quality.repeated
+            and port is not None
+            and not self.is_cut(source, target)
+            and self.random.random() < 0.5
+        ):
+            port.time.from_outside(self.random.random() ** 2 * _LATEST_COPY_S, port.arrived, [message])
+
     def _arrive(self, source: int, port: SimulatedTransport, batch: list[bytes]) -> None:
         arrives_s = self.clock.seconds() + self.delay_s()
         way = (source, port.me)
@@ -260,6 +274,8 @@ class SimulatedTransport:
                 if message.type is MessageType.PROPOSE:
                     # Real connections do not repeat messages, and Raft would apply these twice.
                     forwards.add(message.to)
+                elif message.type in _READ_MESSAGES:
+                    self._network.maybe_repeat_late(self.me, message.to, batches[message.to][-1])
         for target, batch in batches.items():
             if not self._network.carry(self, target, batch, once=target in forwards):
                 self.receiver.unreachable(target)

@@ -21,7 +21,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.errors import KVError
 from twistedkv.protocols.sockets.writebatch import WriteBatch
-from twistedkv.raft.messages import Entry, EntryType, ProposalDropped, ReadState, Ready, Snapshot, SoftState
+from twistedkv.raft.messages import Entry, EntryType, ReadState, Ready, Snapshot, SoftState
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.applyqueue import ApplyQueue
 from twistedkv.server.core.clients import ClientActivity
@@ -211,12 +211,8 @@ class RaftDriver:
             self.reads.applied(self.apply_queue.applier.applied_index)
 
     def _continue_reads(self) -> None:
-        context = self.reads.begin_round()
-        if context is not None:
-            try:
-                self.node.read_index(context)
-            except ProposalDropped:
-                self.reads.cancel_round()  # There is no leader. The next tick tries again.
+        if self.node.leader and (context := self.reads.begin_round()) is not None:
+            self.node.read_index(context)
 
     def _handle(self, ready: Ready) -> None:
         """Finish a batch that is on disk: send its responses and apply its committed entries."""

@@ -1,7 +1,7 @@
 """Linearizable reads (Raft thesis §6.4). One confirmation by the quorum serves all reads that were waiting for it.
 
 A read waits until a quorum has confirmed a round that began after the read, and then until the state has applied the
-round's index. There is one round at a time; reads that arrive during a round wait for the next one.
+round's index. Unlike in etcd, rounds overlap. DESIGN.md explains why that is safe.
 
 Source: etcd ``server/etcdserver/v3_server.go``, linearizableReadLoop and requestCurrentIndex.
 """
@@ -21,7 +21,10 @@ from twistedkv.errors import KVError, RequestTimeoutError, StoppedError, TooMany
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.persistence.walownership import WALOwnership
 
-RETRY_S = 0.5  # After this time, the request is sent again (etcd readIndexRetryTime).
+RETRY_S = 0.5  # After this time without an answer, a new round starts (etcd readIndexRetryTime).
+# The shortest time between overlapping rounds. On a fast network, more rounds would only make their batches smaller.
+MIN_SPACING_S = 0.002
+ROUNDS_IN_FLIGHT = 8  # About this many rounds overlap if reads arrive steadily.
 MAX_READS = 100_000  # New reads are refused while this many are waiting.
 
 
@@ -32,6 +35,14 @@ class PendingRead(NamedTuple):
     ready: Callable[[], None]
     fail: Callable[[KVError], None]
     needs_state: bool = True  # If this is false, the read only waits for the quorum.
+
+
+class _Round(NamedTuple):
+    """An unanswered request for a read index."""
+
+    context: bytes
+    began_s: float
+    reads: list[PendingRead]  # The reads that arrived between the previous round and this one.
 
 
 @dataclass(eq=False)
@@ -58,18 +69,19 @@ class ReadIndexQueue:
         self.count = 0  # The number of waiting reads.
         self._is_current: Callable[[], bool] | None = None
         self._next_round: list[PendingRead] = []  # The reads that wait for the next round.
-        self._round: list[PendingRead] = []  # The reads that wait for the current round.
-        self._context = b""
-        self._sent_s = 0.0
+        self._rounds: deque[_Round] = deque()  # Oldest first.
+        self._overlap_at_s = 0.0  # When the next round may start although others are unanswered.
+        self._retry_at_s = 0.0  # When it starts even without new reads.
+        self._has_timer = False  # Whether _spacing_ended() is scheduled.
         self.retries = 0
-        self.lost_rounds = 0  # The number of rounds interrupted by a change of leader.
-        # The reads that wait until an index is applied, by ascending index.
+        self.lost_rounds = 0  # How often a change of leader has interrupted rounds.
+        # The reads that wait until an index is applied, in the order of their rounds.
         self._confirmed: deque[tuple[int, list[PendingRead]]] = deque()
 
     @property
     def waiting(self) -> bool:
         """Whether any reads are waiting."""
-        return bool(self._next_round or self._round or self._confirmed)
+        return bool(self._next_round or self._rounds or self._confirmed)
 
     def set_alone(self, is_alone: bool, is_current: Callable[[], bool] | None = None) -> None:
         """Set whether this member leads as the only voter.
@@ -117,34 +129,65 @@ class ReadIndexQueue:
         return done
 
     def begin_round(self) -> bytes | None:
-        """Start a round, or retry the current one if it is due. Returns its context; None if there is nothing to do."""
-        now_s = self.clock.seconds()
-        if self._round:
-            if now_s - self._sent_s < RETRY_S:
-                return None
+        """Start a round if one is due, and return its context. If it is too early, schedule the drive loop for it."""
+        now_s, rounds = self.clock.seconds(), self._rounds
+        if rounds and now_s >= self._retry_at_s:
             self.retries += 1
-        elif self._next_round:
-            self._round, self._next_round = self._next_round, []
-            self._context = self.new_id().to_bytes(8, "big")
-        else:
+            self._retry_at_s = now_s + RETRY_S
+        elif not self._next_round:
             return None
-        self._sent_s = now_s
-        return self._context
+        elif not rounds:
+            self._retry_at_s = now_s + RETRY_S
+        elif now_s < self._overlap_at_s:
+            if not self._has_timer:
+                self._has_timer = True
+                self.lifecycle.later(self._overlap_at_s - now_s, self._spacing_ended)
+            return None
+        context = self.new_id().to_bytes(8, "big")
+        rounds.append(_Round(context, now_s, self._next_round))
+        self._next_round = []
+        # The age of the oldest round approaches the time that an answer takes. Without answers, it grows, so that
+        # rounds become rare.
+        self._overlap_at_s = now_s + max(MIN_SPACING_S, (now_s - rounds[0].began_s) / ROUNDS_IN_FLIGHT)
+        return context
 
-    def cancel_round(self) -> None:
-        """Cancel the current round, for example because there is no leader. Its reads wait for the next one."""
-        self._next_round = self._round + self._next_round
-        self._round = []
+    def _spacing_ended(self) -> None:
+        self._has_timer = False
+        if self._next_round:
+            self.lifecycle.drive_now()
 
     def round_confirmed(self, context: bytes, index: int) -> None:
-        """The quorum confirmed a round. Its reads are served when ``index`` is applied."""
-        if self._round and context == self._context:
-            reads, self._round = self._round, []
-            self._confirmed.append((index, [read for read in reads if read.needs_state]))
-            for read in reads:
-                if not read.needs_state:
-                    self.count -= 1
-                    read.ready()
+        """The quorum confirmed a round. Its reads and all earlier ones are served when ``index`` is applied."""
+        reads = self._take_rounds(self._count_confirmed(context))
+        if not reads:
+            return
+        if self._rounds:
+            self._retry_at_s = max(self._retry_at_s, self._rounds[0].began_s + RETRY_S)
+        self._confirmed.append((index, [read for read in reads if read.needs_state]))
+        for read in reads:
+            if not read.needs_state:
+                self.count -= 1
+                read.ready()
+
+    def _count_confirmed(self, context: bytes) -> int:
+        """How many of the oldest rounds an answer confirms; 0 if its own round has ended."""
+        for count, each in enumerate(self._rounds, 1):
+            if each.context == context:
+                return count
+        return 0
+
+    def _take_rounds(self, count: int) -> list[PendingRead]:
+        """End the ``count`` oldest rounds, and return their reads."""
+        reads: list[PendingRead] = []
+        for _ in range(count):
+            reads += self._rounds.popleft().reads
+        self._drop_empty_rounds()
+        return reads
+
+    def _drop_empty_rounds(self) -> None:
+        """End the rounds whose answer would serve no read: retries for ended rounds, and those that have timed out."""
+        while self._rounds and not self._rounds[0].reads:
+            self._rounds.popleft()
 
     def applied(self, index: int) -> None:
         """Serve the confirmed reads up to ``index``, which has been applied."""
@@ -161,23 +204,25 @@ class ReadIndexQueue:
             read.ready()
 
     def leader_changed(self) -> None:
-        """Repeat the current round, which may have been lost with the former leader.
+        """Repeat the unanswered rounds, which may have been lost with the former leader.
 
-        etcd fails its reads instead. Repeating it is safe, because a later round confirms a state at least as new.
+        etcd fails its reads instead. Repeating them is safe, because a later round confirms a state at least as new.
         """
-        if self._round:
+        if self._rounds:
             self.lost_rounds += 1
-            self.cancel_round()
+            self._next_round = self._take_rounds(len(self._rounds)) + self._next_round
 
     def expire(self) -> None:
         """Fail the reads that have timed out. Each list is in the order of the deadlines."""
         now_s = self.clock.seconds()
-        for reads in (*(waiting for _, waiting in self._confirmed), self._round, self._next_round):
+        confirmed = (reads for _, reads in self._confirmed)
+        for reads in (*confirmed, *(each.reads for each in self._rounds), self._next_round):
             expired = list(takewhile(lambda read: read.deadline_s <= now_s, reads))
             del reads[: len(expired)]
             self.count -= len(expired)
             for read in expired:
                 read.fail(RequestTimeoutError())
+        self._drop_empty_rounds()
         if self._confirmed:  # Otherwise a member that applies nothing would keep one empty list for each round.
             self._confirmed = deque((index, reads) for index, reads in self._confirmed if reads)
 
@@ -188,8 +233,8 @@ class ReadIndexQueue:
 
     def _take_all(self) -> list[PendingRead]:
         taken = [read for _, reads in self._confirmed for read in reads]
-        taken += self._round + self._next_round
+        taken += self._take_rounds(len(self._rounds)) + self._next_round
         self._confirmed.clear()
         self.count = 0
-        self._round, self._next_round = [], []
+        self._next_round = []
         return taken
