@@ -28,7 +28,7 @@ PLAN = {
     "replicas": 1,
     "hosts": 4,
     "has_low_limits": False,
-    "batches_leases": True,
+    "has_extensions": True,
     "snapshot_count": 100_000,
     "catch_up_entries": 5_000,
     "value_cache_bytes": 1 << 30,

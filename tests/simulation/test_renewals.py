@@ -39,10 +39,10 @@ class LeaseTests(DistantCase):
         return count / took_s[0]
 
     def test_one_stream_carries_thousands_of_renewals_a_second(self):
-        self.assertGreater(self.rate_of_one_stream(3000, batches_leases=True), 10_000)
+        self.assertGreater(self.rate_of_one_stream(3000, has_extensions=True), 10_000)
 
     def test_one_stream_carries_hundreds_to_a_leader_without_batches(self):
-        self.assertGreater(self.rate_of_one_stream(1000, batches_leases=False), 750)
+        self.assertGreater(self.rate_of_one_stream(1000, has_extensions=False), 750)
 
     def test_repeated_renewals_are_not_forwarded(self):
         """Go's client repeats unanswered ones every 500 ms, which would overload a leader without batches."""
@@ -60,5 +60,5 @@ class LeaseTests(DistantCase):
             await world.sleep(3)
             renewed.extend(each.member.requests.leases.renewed for each in world.machines.values() if each.leads)
 
-        self.play(scenario, batches_leases=False)
+        self.play(scenario, has_extensions=False)
         self.assertLess(renewed[0], 1.2 * len(leases))

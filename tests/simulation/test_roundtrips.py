@@ -260,7 +260,7 @@ async def count(world, steps, role, clients):
 
 
 class RoundTripTests(DistantCase):
-    def counts(self, steps):
+    def counts(self, steps, **changes):
         """The round trips by step, role and number of clients."""
         counted = {}
         self.patch(registry, "say", lambda text: None)
@@ -272,7 +272,7 @@ class RoundTripTests(DistantCase):
                     for step, round_trips in zip(steps, await count(world, steps, role, clients), strict=True):
                         counted[step, role, clients] = round_trips
 
-        self.play(scenario)
+        self.play(scenario, **changes)
         return counted
 
     def check(self, steps):
@@ -285,6 +285,11 @@ class RoundTripTests(DistantCase):
 
     def test_keys_and_watches(self):
         self.check(KEYS)
+
+    def test_reads_overlap_only_if_the_leader_announces_it(self):
+        put, get = KEYS[:2]
+        counted = self.counts((put, get), has_extensions=False)
+        self.assertEqual([counted[get, role, CLIENTS] for role in ROLES], [1, 4, 4])
 
     def test_leases_and_locks(self):
         self.check(LEASES_AND_LOCKS)

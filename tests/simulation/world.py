@@ -91,7 +91,7 @@ class World:
         self.history = OperationHistory(self.truth)
         self.tenures = Tenures(self.truth)
         self.unanswered: dict[object, str] = {}  # the requests to the HTTP API whose connections are open
-        self.network = SimulatedNetwork(self.clock, self.random, self, self.plan.batches_leases)
+        self.network = SimulatedNetwork(self.clock, self.random, self, self.plan.has_extensions)
         self.bucket: dict[str, bytes] = {}  # the backups
         self.backups = BackupRecords()
         self.cluster = SimulatedCluster(self, directory)

@@ -439,7 +439,9 @@ def _build_requests(
         raise_alarm=lambda: succeed(b"") if config.replica else proposer.propose_request(alarm),
         clock=reactor,
     )
-    reads = ReadIndexQueue(reactor, timeout_s, ids.next, lifecycle, wal.writer.ownership)
+    reads = ReadIndexQueue(
+        reactor, timeout_s, ids.next, lifecycle, wal.writer.ownership, cluster.replication.leader_overlaps_reads
+    )
     apply_wait = ApplyWait(applier, reactor, timeout_s)
     read_memory = ReadMemory(reactor, config.memory)
     return RequestParts(

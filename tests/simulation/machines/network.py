@@ -61,17 +61,17 @@ class SimulatedNetwork:
         clock: the common clock.
         random: the source of randomness.
         observer: notified of all messages.
-        batches_leases: whether members announce that they take batches of lease queries.
+        has_extensions: whether members announce their extensions of etcd's protocol.
     """
 
-    def __init__(self, clock: SimulatedClock, random: Random, observer: Observer, batches_leases: bool) -> None:
+    def __init__(self, clock: SimulatedClock, random: Random, observer: Observer, has_extensions: bool) -> None:
         self.clock = clock
         self.random = random
         self.observer = observer
         self.note = observer.note
         self.damaged_snapshot_taken = observer.damaged_snapshot_taken
         self.quality = PERFECT
-        self.batches_leases = batches_leases
+        self.has_extensions = has_extensions
         self._ports: dict[int, SimulatedTransport] = {}  # of running processes
         self._cut: dict[tuple[int, int], float] = {}  # interrupted directions, and since when
         self._open_since_s: dict[tuple[int, int], float] = {}  # last repair of each connection; smaller id first
@@ -259,7 +259,8 @@ class SimulatedTransport:
 
     def version(self, member_id: int) -> PeerVersion:
         """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
-        return PeerVersion(3, 5, is_ours=True, batches_leases=self._network.batches_leases)
+        extended = self._network.has_extensions
+        return PeerVersion(3, 5, is_ours=True, batches_leases=extended, overlaps_reads=extended)
 
     def send(self, messages: Sequence[Message]) -> None:
         """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""

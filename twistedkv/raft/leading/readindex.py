@@ -19,7 +19,7 @@ from twistedkv.raft.quorum import VoteResult, joint_vote
 # repeat them.
 MAX_READS = 4096
 
-_NUMBER = struct.Struct(">Q")  # The number of a round is encoded in 8 bytes, big-endian, as in etcd.
+_NUMBER = struct.Struct(">Q")  # The number of a round. Followers return these bytes unchanged.
 
 
 class ReadRequest(NamedTuple):

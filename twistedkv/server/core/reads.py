@@ -52,6 +52,7 @@ class ReadIndexQueue:
     Args:
         new_id: creates ids that are unique in the cluster, because the leader gets requests from all members.
         ownership: the ownership of this member's WAL; None if no other process can take the WAL over.
+        may_overlap: whether the current leader accepts overlapping rounds.
 
     Attributes:
         is_alone: whether this member leads as the only voter, so that no other member can have committed a write.
@@ -63,6 +64,7 @@ class ReadIndexQueue:
     new_id: Callable[[], int]
     lifecycle: Lifecycle
     ownership: WALOwnership | None = None
+    may_overlap: Callable[[], bool] = lambda: True
 
     def __post_init__(self) -> None:
         self.is_alone = self.at_once = False
@@ -138,6 +140,8 @@ class ReadIndexQueue:
             return None
         elif not rounds:
             self._retry_at_s = now_s + RETRY_S
+        elif not self.may_overlap():
+            return None
         elif now_s < self._overlap_at_s:
             if not self._has_timer:
                 self._has_timer = True

@@ -73,6 +73,13 @@ class Replicator:
         """Stop sending snapshots. The transport is stopped by its owner."""
         self._outgoing.stop()
 
+    def leader_overlaps_reads(self) -> bool:
+        """Whether the leader is this member, or has announced that rounds of reads may overlap."""
+        if self.node.leader == self.me:
+            return True
+        version = self._peers.version(self.node.leader)
+        return version is not None and version.overlaps_reads
+
     # --- from Raft ---------------------------------------------------------------------------------
 
     def send(self, messages: Sequence[Message]) -> None:
