@@ -10,7 +10,7 @@ from tests.simulation import ordeals, sabotage
 from tests.simulation.__main__ import try_seed
 from tests.simulation.checks.truth import Violation
 from tests.simulation.faults import KINDS
-from tests.simulation.machines.network import PERFECT
+from tests.simulation.machines.network import PERFECT, Quality
 from tests.simulation.machines.observed import Parts
 from tests.simulation.plan import ALL_FEATURES, WRONG_CLOCKS
 from tests.simulation.seedscase import SeedsCase
@@ -20,6 +20,18 @@ _SEEDS = range(10, 10 + scaled(90))
 # Any change of the server changes what a seed does. There are enough for faults that only one run in 25 shows.
 _SABOTAGE_SEEDS = range(400)
 _PLAIN = {**dict.fromkeys(ALL_FEATURES, False), "ordeal": "", "v2_clients": 0}
+_BUSY_KEY = {
+    "fault_pause_s": 1.0,
+    "clients": 6,
+    "client_pause_s": 0.04,
+    "keys": 1,
+    "value_bytes": 0,
+    "watchers": 1,
+    "owners": 0,
+    "reconfigures": False,
+    "compares": False,
+    "has_extensions": True,
+}
 
 
 class ManySeedsTests(SeedsCase):
@@ -126,9 +138,20 @@ class SabotageTests(SeedsCase):
     def test_a_read_that_asks_nobody(self) -> None:
         """A leader that serves reads without confirming its leadership returns outdated values after another one was
         elected."""
-        plan = {"fault_pause_s": 1.0, "clients": 6, "client_pause_s": 0.04, "keys": 1, "value_bytes": 0}
-        more = {"size": 3, "watchers": 1, "owners": 0, "reconfigures": False, "compares": False}
-        text = self.caught(sabotage.READS_WITHOUT_ASKING, faults=("isolate", "pause"), **plan, **more)
+        text = self.caught(sabotage.READS_WITHOUT_ASKING, faults=("isolate", "pause"), size=3, **_BUSY_KEY)
+        self.assertIn("was there before the question", text.splitlines()[-1])
+
+    def test_a_follower_read_without_a_quorum(self) -> None:
+        """Of five voters, three can elect another leader while one still follows the old one."""
+        with sabotage.LACKING["quorum-of-follower-reads"]():
+            text = self.caught(Parts(), faults=("split",), size=5, quality=PERFECT, **_BUSY_KEY)
+        self.assertIn("stale read index", text.splitlines()[-1])
+
+    def test_a_follower_read_that_confirms_others(self) -> None:
+        """If a late request confirms the rounds of a deposed leader, that leader returns outdated values."""
+        plan = {"faults": ("isolate", "pause"), "size": 3, "quality": Quality(repeated=0.05)}
+        with sabotage.LACKING["scope-of-follower-reads"]():
+            text = self.caught(Parts(), **plan, **_BUSY_KEY)
         self.assertIn("was there before the question", text.splitlines()[-1])
 
     def test_events_that_a_snapshot_brought(self) -> None:
@@ -232,6 +255,10 @@ class LackingSafeguardTests(SeedsCase):
     def test_ids_of_read_rounds(self) -> None:
         """So do reads that take a repeated answer for their own."""
         self.assert_noticed("ids-of-read-rounds", "was there before the question")
+
+    def test_commit_before_follower_reads(self) -> None:
+        """A new leader's commit index may be lower than that of its predecessor."""
+        self.assert_noticed("commit-before-follower-reads", "stale read index")
 
     def test_limit_of_reads(self) -> None:
         """Clients that do not read fill the memory."""

@@ -31,7 +31,8 @@ from twistedkv.quotas.accounts import UserAccount, limits_from
 from twistedkv.quotas.inflight import InFlight
 from twistedkv.quotas.prefixes import PrefixLimits
 from twistedkv.quotas.users import UserLimits
-from twistedkv.raft.messages import Entry, HardState, Role, SnapshotMeta
+from twistedkv.raft.leading.leader import Leader
+from twistedkv.raft.messages import Entry, HardState, Message, Role, SnapshotMeta
 from twistedkv.raft.node import RaftNode
 from twistedkv.raft.state import RaftState, StuckReason
 from twistedkv.server.backup import retention
@@ -222,6 +223,21 @@ def _confirm_the_oldest_round(reads: ReadIndexQueue, context: bytes) -> int:
     return min(len(reads._rounds), 1)
 
 
+_on_read_request = Leader._on_read_request
+
+
+def _answer_before_a_commit(leader: Leader, request: Message) -> None:
+    with MonkeyPatcher((Leader, "_has_committed_in_term", lambda _: True)):
+        _on_read_request(leader, request)
+
+
+def _confirm_rounds_by_request(leader: Leader, request: Message) -> None:
+    """Counts a request like a response to the last heartbeat."""
+    if request.term == leader._state.term:
+        leader._confirm_reads(request.sender, leader._reads.context)
+    _on_read_request(leader, request)
+
+
 def _nothing(*_: object) -> None:
     """Takes the place of a safeguard."""
 
@@ -243,6 +259,9 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "handover": [(Watchdog, "_judge", lambda _: StuckReason.NO)],
         "order-of-read-rounds": [(ReadIndexQueue, "_count_confirmed", _confirm_later_rounds)],
         "ids-of-read-rounds": [(ReadIndexQueue, "_count_confirmed", _confirm_the_oldest_round)],
+        "quorum-of-follower-reads": [(Leader, "_is_quorum_with", lambda *_: True)],
+        "commit-before-follower-reads": [(Leader, "_on_read_request", _answer_before_a_commit)],
+        "scope-of-follower-reads": [(Leader, "_on_read_request", _confirm_rounds_by_request)],
         "limit-of-reads": [(MemoryAccount, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],
         "limit-of-v2-events": [(V2History, "_trim", _nothing)],

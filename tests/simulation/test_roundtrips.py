@@ -41,13 +41,17 @@ FORM = "Content-Type: application/x-www-form-urlencoded"
 
 
 class Step(NamedTuple):
-    """An operation, and the round trips that it takes at the leader and at any other member."""
+    """An operation, and the round trips that it takes at the leader and at a replica."""
 
     name: str
     at_leader: int
-    elsewhere: int
+    at_replica: int
+    reads: int = 0  # The linearizable reads in series. Each takes a follower one round trip less than a replica.
     # An agent writes its instances in rounds. This many parts of the operation may first wait for an earlier round.
     rounds: int = 0
+
+    def at(self, role):
+        return {"leader": self.at_leader, "follower": self.at_replica - self.reads, "replica": self.at_replica}[role]
 
 
 class User:
@@ -183,7 +187,7 @@ class User:
 
 KEYS = (
     Step("put", 1, 2),
-    Step("get", 1, 2),
+    Step("get", 1, 2, reads=1),
     Step("serializable_get", 0, 0),
     Step("transaction", 1, 2),
     Step("delete", 1, 2),
@@ -203,9 +207,9 @@ LEASES_AND_LOCKS = (
 )
 KEYS_WITH_TTL = (
     Step("python_put_with_ttl", 2, 4),
-    Step("http_put_with_ttl", 3, 6),
-    Step("http_renew_ttl", 1, 3),
-    Step("http_get_with_ttl", 1, 3),
+    Step("http_put_with_ttl", 3, 6, reads=1),
+    Step("http_renew_ttl", 1, 3, reads=1),
+    Step("http_get_with_ttl", 1, 3, reads=1),
     Step("v2_put_with_ttl", 1, 2),
     Step("v2_renew_ttl", 1, 2),
     Step("v2_get_with_ttl", 0, 0),
@@ -216,8 +220,8 @@ AGENT = (
     Step("agent_maintenance", 1, 2),
     Step("agent_deregister", 3, 6, rounds=1),
 )
-IMPORT = (Step("import_keys", 5, 10), Step("import_keys_with_ttls", 6, 12))
-LOGIN = (Step("log_in", 2, 4),)
+IMPORT = (Step("import_keys", 5, 10, reads=3), Step("import_keys_with_ttls", 6, 12, reads=3))
+LOGIN = (Step("log_in", 2, 4, reads=1),)
 
 
 async def enable_auth(world):
@@ -278,7 +282,7 @@ class RoundTripTests(DistantCase):
     def check(self, steps):
         wrong = {}
         for (step, role, clients), counted in self.counts(steps).items():
-            expected, per_round = (step.at_leader, 1) if role == "leader" else (step.elsewhere, 2)
+            expected, per_round = step.at(role), 1 if role == "leader" else 2
             if not expected <= counted <= expected + (step.rounds * per_round if clients > 1 else 0):
                 wrong[step.name, role, clients] = counted
         self.assertEqual(wrong, {})
@@ -286,9 +290,10 @@ class RoundTripTests(DistantCase):
     def test_keys_and_watches(self):
         self.check(KEYS)
 
-    def test_reads_overlap_only_if_the_leader_announces_it(self):
+    def test_reads_are_fast_only_if_the_leader_announces_it(self):
         put, get = KEYS[:2]
         counted = self.counts((put, get), has_extensions=False)
+        self.assertEqual([counted[get, role, 1] for role in ROLES], [1, 2, 2])
         self.assertEqual([counted[get, role, CLIENTS] for role in ROLES], [1, 4, 4])
 
     def test_leases_and_locks(self):

@@ -26,9 +26,10 @@ class Follower:
             self._state.send(Message(MessageType.PROPOSE, leader, entries=entries[:count]))
             entries = entries[count:]
 
-    def read(self, context: bytes) -> None:
+    def read(self, context: bytes, *, with_term: bool = False) -> None:
         """Ask the leader for a read index."""
-        self._state.send(Message(MessageType.READ_INDEX, self._known_leader(), entries=(Entry(0, 0, context),)))
+        leader, term = self._known_leader(), self._state.term if with_term else 0
+        self._state.send(Message(MessageType.READ_INDEX, leader, term=term, entries=(Entry(0, 0, context),)))
 
     def transfer(self, target: int) -> None:
         """Ask the leader to transfer leadership to ``target``."""

@@ -100,7 +100,7 @@ class Message:
     type: MessageType
     to: int
     sender: int = 0
-    term: int = 0  # The term is 0 in requests forwarded to the leader, which are valid in any term.
+    term: int = 0  # Requests forwarded to the leader need no term. See RaftNode.read_index() for one that has it.
     log_term: int = 0  # The term of the entry at ``index``.
     # In a heartbeat response, where etcd neither sets nor reads it, the index is 1 if the sender has no clients.
     index: int = 0

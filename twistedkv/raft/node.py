@@ -189,11 +189,15 @@ class RaftNode(RaftState):
         else:
             self._as_follower.propose([entry])
 
-    def read_index(self, context: bytes) -> None:
+    def read_index(self, context: bytes, *, with_term: bool = False) -> None:
         """Request a read index: a state that has applied it may serve a linearizable read.
 
         The result is in :attr:`Ready.read_states` with the same ``context``. There is none if the leader or a message
         is lost: repeat the request after a timeout or a change of leader.
+
+        Args:
+            with_term: whether a follower sends its term, which can save the leader a round of heartbeats. Never set it
+                if the leader runs etcd, which panics when it has to pass on such a request (etcd raft.go, send).
 
         Raises:
             ProposalDropped: there is no leader.
@@ -201,7 +205,7 @@ class RaftNode(RaftState):
         if self._as_leader is not None:
             self._as_leader.read(ReadRequest(self.config.id, context))
         else:
-            self._as_follower.read(context)
+            self._as_follower.read(context, with_term=with_term)
 
     def transfer_leader(self, target: int) -> None:
         """Ask the leader to transfer leadership to ``target``.

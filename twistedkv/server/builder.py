@@ -440,7 +440,7 @@ def _build_requests(
         clock=reactor,
     )
     reads = ReadIndexQueue(
-        reactor, timeout_s, ids.next, lifecycle, wal.writer.ownership, cluster.replication.leader_overlaps_reads
+        reactor, timeout_s, ids.next, lifecycle, wal.writer.ownership, cluster.replication.leader_has_fast_reads
     )
     apply_wait = ApplyWait(applier, reactor, timeout_s)
     read_memory = ReadMemory(reactor, config.memory)

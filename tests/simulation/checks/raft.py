@@ -71,17 +71,29 @@ class RunChecks:
         self.leaders: dict[int, int] = {}  # by term
         self.elections = 0
         self._votes: dict[tuple[int, int], int] = {}  # by member and term
+        self._applied_before: dict[bytes, int] = {}  # the last applied index when each read request was first sent
         # By term and index, with the previous entry's term.
         self._entries: dict[tuple[int, int], tuple[Entry, int]] = {}
 
     # --- messages ------------------------------------------------------------------------------------
 
     def sent(self, message: Message) -> None:
-        """Raft §5.2: a member votes at most once per term, even if it restarts."""
+        """Check a vote or a read index."""
         if message.type is MessageType.VOTE_RESPONSE and not message.reject:
             self._voted(message.sender, message.term, message.to)
+        elif message.type is MessageType.READ_INDEX:
+            self._applied_before.setdefault(message.entries[0].data, self.truth.last)
+        elif message.type is MessageType.READ_INDEX_RESPONSE:
+            self._answered_read(message)
+
+    def _answered_read(self, response: Message) -> None:
+        """Raft thesis §6.4: a read index covers every entry that any member had applied before the request."""
+        applied = self._applied_before[response.entries[0].data]
+        if response.index < applied:
+            raise Violation(f"{response.sender:x} sends the stale read index {response.index}: {applied} was applied")
 
     def _voted(self, member: int, term: int, candidate: int) -> None:
+        """Raft §5.2: a member votes at most once per term, even if it restarts."""
         if self._votes.setdefault((member, term), candidate) != candidate:
             raise Violation(f"{member:x} votes for {candidate:x} in term {term}, and for {self._votes[member, term]:x}")
 

@@ -260,7 +260,7 @@ class SimulatedTransport:
     def version(self, member_id: int) -> PeerVersion:
         """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
         extended = self._network.has_extensions
-        return PeerVersion(3, 5, is_ours=True, batches_leases=extended, overlaps_reads=extended)
+        return PeerVersion(3, 5, is_ours=True, batches_leases=extended, has_fast_reads=extended)
 
     def send(self, messages: Sequence[Message]) -> None:
         """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""

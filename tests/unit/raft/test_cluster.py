@@ -230,7 +230,7 @@ class Cluster:
             node.propose([bytes([number % 255 + 1])])
         elif kind == "read":
             self.reads_begun[number] = max(self.log, default=0)
-            node.read_index(number.to_bytes(4, "big"))
+            node.read_index(number.to_bytes(4, "big"), with_term=number % 4 > 0)
         elif kind == "transfer":
             node.transfer_leader(target)
         elif kind == "change" and node.role is Role.LEADER:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.unit.raft.nodes import acknowledge, candidate, follower, kinds, leader, sent_in, settle, take
-from twistedkv.raft.messages import Entry, Message, MessageType, ReadState
+from tests.unit.raft.nodes import acknowledge, candidate, change, follower, kinds, leader, sent_in, settle, take
+from twistedkv.pb import raft_pb2
+from twistedkv.raft.confchange import Configuration
+from twistedkv.raft.messages import ConfState, Entry, Message, MessageType, ReadState
 from twistedkv.raft.node import RaftNode
 
 HEARTBEATS = [(MessageType.HEARTBEAT, 2), (MessageType.HEARTBEAT, 3)]
@@ -147,6 +149,92 @@ class AnswerTests(SynchronousTestCase):
         answer(node, 2, take(node).messages[0].context)
         (reply,) = node.ready().messages
         self.assertEqual([entry.data for entry in reply.entries], [b"1"])
+
+
+def ask(node, sender, term=1):
+    """Deliver a request for a read index."""
+    node.step(Message(MessageType.READ_INDEX, 1, sender, term=term, entries=[Entry(0, 0, b"r")]))
+
+
+def read_indexes(node):
+    """The receiver and the index of each answer that the node sends now."""
+    return [(m.to, m.index) for m in sent_in(settle(node)) if m.type is MessageType.READ_INDEX_RESPONSE]
+
+
+class RequestWithTermTests(SynchronousTestCase):
+    """A request in the leader's term counts like its sender's heartbeat response."""
+
+    def answered_at_once(self, node):
+        for sender in range(2, 7):
+            ask(node, sender)
+        return [receiver for receiver, _ in read_indexes(node)]
+
+    def test_follower_sends_its_term_only_on_demand(self):
+        node = follower(1, 2, 3)
+        node.read_index(b"r")
+        node.read_index(b"s", with_term=True)
+        self.assertEqual([request.term for request in take(node).messages], [0, 1])
+
+    def test_answer_needs_neither_heartbeats_nor_the_disk(self):
+        node = leader(1, 2, 3)
+        node.propose([b"uncommitted"])
+        node.ready()
+        ask(node, 3)
+        reply = Message(MessageType.READ_INDEX_RESPONSE, 3, 1, term=1, index=1, entries=(Entry(0, 0, b"r"),))
+        self.assertEqual(node.take_unsynced(), ([reply], []))
+        self.assertEqual(node.pending_reads, 0)
+
+    def test_leader_and_sender_must_be_a_quorum(self):
+        for members, expected in (
+            (ConfState((1, 2)), [2]),
+            (ConfState((1, 2, 3), learners=(4,)), [2, 3]),
+            (ConfState((1, 2, 3, 4)), []),
+            (ConfState((1, 2, 3, 4, 5)), []),
+            (ConfState((1, 2, 4), voters_outgoing=(1, 2, 3)), [2]),
+            (ConfState((1, 4, 5), voters_outgoing=(1, 2, 3)), []),
+        ):
+            node = leader(1, 2, 3)
+            node.set_configuration(Configuration.of(members))
+            self.assertEqual(self.answered_at_once(node), expected, members)
+
+    def test_removed_leader_does_not_count(self):
+        node = leader(1, 2, 3, 4)
+        node.apply_conf_change(change(raft_pb2.ConfChangeRemoveNode, 1))
+        self.assertEqual(self.answered_at_once(node), [])
+
+    def test_other_terms_need_heartbeats(self):
+        node = leader(1, 2, 3)
+        for term in (0, 2):
+            ask(node, 3, term)
+            beats = take(node).messages
+            self.assertEqual(kinds(beats), HEARTBEATS)
+            answer(node, 2, beats[0].context)
+            self.assertEqual(read_indexes(node), [(3, 1)])
+
+    def test_new_leader_waits_for_its_first_commit(self):
+        node = candidate(1, 2, 3)
+        node.step(Message(MessageType.VOTE_RESPONSE, 1, 2, term=1))
+        ask(node, 3)
+        self.assertEqual(read_indexes(node), [])
+        acknowledge(node, 2, 1)
+        answer(node, 2, sent_in(settle(node))[-1].context)
+        self.assertEqual(read_indexes(node), [(3, 1)])
+
+    def test_request_confirms_only_itself(self):
+        """It may be older than the other reads, whether their round has begun or not."""
+        node = leader(1, 2, 3, learners=(4,))
+        node.read_index(b"in a round")
+        settle(node)
+        ask(node, 4)
+        ask(node, 3)
+        self.assertEqual(read_indexes(node), [(3, 1)])
+        self.assertEqual(node.pending_reads, 2)
+
+    def test_request_is_passed_on_without_its_term(self):
+        node = follower(1, 2, 3)
+        ask(node, 3)
+        (passed_on,) = take(node).messages
+        self.assertEqual((passed_on.to, passed_on.sender, passed_on.term), (2, 3, 0))
 
 
 def beat(node: RaftNode) -> bytes:

@@ -146,6 +146,17 @@ class LendingTests(RecoveringNodeCase):
         self.assertEqual((healthy.role, log.slice(4, 4)), (Role.LEADER, [LAST]))
         self.assertEqual([nodes[1].mode, nodes[2].mode], [RecoveryMode.ASKING, RecoveryMode.ASKING])
 
+    def test_answers_no_reads(self) -> None:
+        """It answers no read, even if it leads, has committed an entry, and is a quorum with the sender."""
+        self.wait(LEADERLESS_TIMEOUTS)
+        self.refuse()
+        self.wait(2)
+        self.step(MessageType.PRE_VOTE_RESPONSE, 3, term=3)
+        self.step(MessageType.VOTE_RESPONSE, 3, term=3)
+        self.step(MessageType.APPEND_RESPONSE, 3, term=3, index=5)
+        self.assertEqual((self.recovering.role, self.recovering.commit), (Role.LEADER, 5))
+        self.assertEqual(self.step(MessageType.READ_INDEX, 3, term=3, entries=[Entry(0, 0, b"r")]), [])
+
     def test_lends_only_if_it_helps(self) -> None:
         """A recovering member gives the others time to elect a leader before it lends its log.
 

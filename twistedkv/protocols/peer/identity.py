@@ -34,8 +34,8 @@ HASHES_FIELD: Final = "X-Twistedkv-Ignores-Compaction-Hashes"
 # stored, so they do not prevent a rollback. etcd and releases before 1.2 do not send this field.
 EXTENSIONS_FIELD: Final = "X-Twistedkv-Extensions"
 LEASE_BATCHES: Final = "lease-batches"  # See twistedkv.server.lease.
-OVERLAPPING_READS: Final = "overlapping-reads"  # See twistedkv.server.core.reads.
-OWN_EXTENSIONS: Final = f"{LEASE_BATCHES}, {OVERLAPPING_READS}"
+FAST_READS: Final = "fast-reads"  # See twistedkv.server.core.reads and RaftNode.read_index().
+OWN_EXTENSIONS: Final = f"{LEASE_BATCHES}, {FAST_READS}"
 INCOMPATIBLE: Final = "incompatible version"
 CLUSTER_ID_MISMATCH: Final = "cluster ID mismatch"
 HOW_TO_JOIN: Final = (  # This advice is for a member that has bootstrapped its own cluster by mistake.
@@ -147,7 +147,7 @@ def sender_version(fields: Mapping[str, str]) -> PeerVersion:
         is_ours=LEVEL_FIELD.lower() in fields,
         ignores_hashes=fields.get(HASHES_FIELD.lower()) == "1",
         batches_leases=LEASE_BATCHES in extensions,
-        overlaps_reads=OVERLAPPING_READS in extensions,
+        has_fast_reads=FAST_READS in extensions,
     )
 
 

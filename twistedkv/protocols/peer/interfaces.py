@@ -23,7 +23,7 @@ class PeerVersion(NamedTuple):
     is_ours: bool = False  # Whether the member runs twistedkv, in a later release than the first.
     ignores_hashes: bool = False  # Whether it says that it does not compare the hashes of compactions.
     batches_leases: bool = False  # Whether it says that it answers messages of the type LEASE_QUERIES.
-    overlaps_reads: bool = False  # Whether it says that its followers may overlap their rounds of reads.
+    has_fast_reads: bool = False  # Whether it says that requests for a read index may overlap and have a term.
 
 
 class PeerReply(NamedTuple):

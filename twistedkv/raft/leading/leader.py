@@ -250,7 +250,7 @@ class Leader:
             case MessageType.PROPOSE:
                 self.propose_entries(message.entries)
             case MessageType.READ_INDEX:
-                self.read(ReadRequest(message.sender, message.entries[0].data))
+                self._on_read_request(message)
             case MessageType.HEARTBEAT_RESPONSE:
                 self._on_heartbeat_response(message, self._state.progress[message.sender])
             case MessageType.TRANSFER_LEADER:
@@ -404,8 +404,23 @@ class Leader:
 
     def read(self, request: ReadRequest) -> None:
         """Complete a read when this node is known to lead, and its commit index to be current."""
-        has_committed = self._log.term(self._log.committed) == self._state.term  # Raft thesis §6.4
-        self._reads.add(request, postpone=not has_committed)
+        self._reads.add(request, postpone=not self._has_committed_in_term())
+
+    def _has_committed_in_term(self) -> bool:
+        """Whether the commit index is known to cover all that earlier leaders have committed (Raft thesis §6.4)."""
+        return self._log.term(self._log.committed) == self._state.term
+
+    def _on_read_request(self, message: Message) -> None:
+        """Count a request of this term like a heartbeat response, but only for itself. DESIGN.md explains why."""
+        request = ReadRequest(message.sender, message.entries[0].data)
+        if message.term == self._state.term and self._is_quorum_with(message.sender) and self._has_committed_in_term():
+            self._complete(self._log.durable_commit, [request])
+        else:
+            self.read(request)
+
+    def _is_quorum_with(self, member: int) -> bool:
+        voters, outgoing = self._state.configuration.voters, self._state.configuration.outgoing
+        return joint_vote(voters, outgoing, {self._id: True, member: True}) is VoteResult.WON
 
     def serve_reads(self) -> None:
         """Complete all waiting reads, or start a round of heartbeats for them."""

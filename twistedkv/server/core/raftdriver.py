@@ -212,7 +212,7 @@ class RaftDriver:
 
     def _continue_reads(self) -> None:
         if self.node.leader and (context := self.reads.begin_round()) is not None:
-            self.node.read_index(context)
+            self.node.read_index(context, with_term=self.replication.leader_has_fast_reads())
 
     def _handle(self, ready: Ready) -> None:
         """Finish a batch that is on disk: send its responses and apply its committed entries."""

@@ -73,12 +73,12 @@ class Replicator:
         """Stop sending snapshots. The transport is stopped by its owner."""
         self._outgoing.stop()
 
-    def leader_overlaps_reads(self) -> bool:
-        """Whether the leader is this member, or has announced that rounds of reads may overlap."""
+    def leader_has_fast_reads(self) -> bool:
+        """Whether the leader is this member, or has announced that read requests may overlap and have a term."""
         if self.node.leader == self.me:
             return True
         version = self._peers.version(self.node.leader)
-        return version is not None and version.overlaps_reads
+        return version is not None and version.has_fast_reads
 
     # --- from Raft ---------------------------------------------------------------------------------
 

@@ -48,8 +48,8 @@ class IdentityTests(SynchronousTestCase):
         for text, expected in (("other, lease-batches", True), ("lease-batches-2", False), ("", False)):
             self.assertIs(sender_version({"x-twistedkv-extensions": text}).batches_leases, expected)
         self.assertFalse(sender_version({"x-twistedkv-feature-level": "4"}).batches_leases)
-        self.assertTrue(sender_version(self.fields).overlaps_reads)
-        self.assertFalse(sender_version({"x-twistedkv-extensions": "lease-batches"}).overlaps_reads)
+        self.assertTrue(sender_version(self.fields).has_fast_reads)
+        self.assertFalse(sender_version({"x-twistedkv-extensions": "lease-batches"}).has_fast_reads)
 
     def test_versions_must_fit_both_ways(self) -> None:
         """Each side's version must be at least the other's minimum."""
