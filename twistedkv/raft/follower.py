@@ -28,7 +28,8 @@ class Follower:
 
     def read(self, context: bytes, *, with_term: bool = False) -> None:
         """Ask the leader for a read index."""
-        leader, term = self._known_leader(), self._state.term if with_term else 0
+        leader = self._known_leader()
+        term = self._state.term if with_term else 0
         self._state.send(Message(MessageType.READ_INDEX, leader, term=term, entries=(Entry(0, 0, context),)))
 
     def transfer(self, target: int) -> None:

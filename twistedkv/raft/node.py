@@ -196,8 +196,8 @@ class RaftNode(RaftState):
         is lost: repeat the request after a timeout or a change of leader.
 
         Args:
-            with_term: whether a follower sends its term, which can save the leader a round of heartbeats. Never set it
-                if the leader runs etcd, which panics when it has to pass on such a request (etcd raft.go, send).
+            with_term: whether a follower sends its term, which can save the leader a round of heartbeats. etcd makes no
+                use of it, and drops such a request in a later term instead of passing it on (etcd raft.go, Step).
 
         Raises:
             ProposalDropped: there is no leader.

@@ -177,10 +177,13 @@ class RequestWithTermTests(SynchronousTestCase):
 
     def test_answer_needs_neither_heartbeats_nor_the_disk(self):
         node = leader(1, 2, 3)
-        node.propose([b"uncommitted"])
+        node.propose([b"committed, but not applied", b"uncommitted"])
         node.ready()
+        acknowledge(node, 2, 2)
+        acknowledge(node, 3, 2)
+        node.take_unsynced()
         ask(node, 3)
-        reply = Message(MessageType.READ_INDEX_RESPONSE, 3, 1, term=1, index=1, entries=(Entry(0, 0, b"r"),))
+        reply = Message(MessageType.READ_INDEX_RESPONSE, 3, 1, term=1, index=2, entries=(Entry(0, 0, b"r"),))
         self.assertEqual(node.take_unsynced(), ([reply], []))
         self.assertEqual(node.pending_reads, 0)
 
@@ -203,8 +206,13 @@ class RequestWithTermTests(SynchronousTestCase):
         self.assertEqual(self.answered_at_once(node), [])
 
     def test_other_terms_need_heartbeats(self):
-        node = leader(1, 2, 3)
-        for term in (0, 2):
+        node = candidate(1, 2, 3)
+        node.campaign()
+        node.step(Message(MessageType.VOTE_RESPONSE, 1, 2, term=2))
+        settle(node)
+        acknowledge(node, 2, 1)
+        settle(node)
+        for term in (0, 1, 3):
             ask(node, 3, term)
             beats = take(node).messages
             self.assertEqual(kinds(beats), HEARTBEATS)
