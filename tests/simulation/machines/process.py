@@ -16,6 +16,7 @@ from twistedkv.app.service import MemberService
 from twistedkv.errors import RemovedError
 from twistedkv.protocols.sockets.loopback import LoopbackTransport
 from twistedkv.raft.messages import Entry
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.server.member import Member
 from twistedkv.state.apply import LoadedState
@@ -85,7 +86,8 @@ class Process:
         if isinstance(result, Failure) and not self._is_explained(result.value):
             self._world.violate(Violation(f"{self.machine.name} cannot stop: {result.getTraceback()}"))
         for call in self.time.getDelayedCalls():
-            self._world.violate(Violation(f"{self.machine.name} has stopped, and {call} is still to come"))
+            if not _only_ends_a_turn(call):
+                self._world.violate(Violation(f"{self.machine.name} has stopped, and {call} is still to come"))
         self.machine.kill(power_cut=self.platform.disk.broken)
 
     def end(self) -> None:
@@ -193,3 +195,9 @@ class _Arrivals:
 
     def callLater(self, _: float, deliver: Callable[[], None]) -> Any:
         return self._time.from_outside(0.0005 * (1 + self._random.random()), deliver)
+
+
+def _only_ends_a_turn(call: Any) -> bool:
+    """Whether this is the timer of a slicer without work. It has a delay only in the simulation."""
+    slicer = getattr(call.func, "__self__", None)
+    return isinstance(slicer, Slicer) and not slicer._queue
