@@ -164,11 +164,13 @@ class SimulatedPlatform(Platform):
             return real
         # If all logs are slow, a few small appends per sync carry fewer entries than the clients propose.
         min_inflight = real.max_inflight if self._world.plan.ordeal == "all logs are slow" else 1
+        # Above this limit, a leader drops forwarded writes, and their clients time out. An ordeal requires progress.
+        min_uncommitted_bytes = real.max_uncommitted_bytes if self._world.plan.ordeal else 2000
         return replace(
             real,
             answers_commits=random.random() < 0.2,
             busy_rounds=random.choice([0, 2, 50]),
-            max_uncommitted_bytes=random.choice([2000, 64 << 20]),
+            max_uncommitted_bytes=random.choice([min_uncommitted_bytes, real.max_uncommitted_bytes]),
             max_size_per_message_bytes=random.choice([100, MESSAGE_BYTES]),
             max_inflight=max(random.choice([1, 4, 512]), min_inflight),
         )
