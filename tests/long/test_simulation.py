@@ -168,6 +168,14 @@ class SabotageTests(SeedsCase):
         text = self.caught(sabotage.RENEWS_WITHOUT_ASKING, faults=("isolate", "pause"), **plan, **more)
         self.assertIn("before its time", text.splitlines()[-1])
 
+    def test_an_expiry_that_is_repeated(self) -> None:
+        """A former leader that proposes its lost expiries again revokes leases that its successor has renewed."""
+        plan = {"fault_pause_s": 1.0, "clients": 1, "watchers": 0, "owners": 40, "size": 3, "reconfigures": False}
+        more = {"quality": PERFECT, "deadly_votes": False, "snapshot_count": 100_000}
+        with sabotage.LACKING["no-repeat-of-expiries"]():
+            text = self.caught(Parts(), faults=("isolate", "pause"), **plan, **more)
+        self.assertIn("before its time", text.splitlines()[-1])
+
     def test_retention_by_dates(self) -> None:
         """If backups are ordered by their dates, a wrong clock deletes what could be restored."""
         with sabotage.LACKING["retention-by-the-log"]():
@@ -255,6 +263,18 @@ class LackingSafeguardTests(SeedsCase):
     def test_ids_of_read_rounds(self) -> None:
         """So do reads that take a repeated answer for their own."""
         self.assert_noticed("ids-of-read-rounds", "was there before the question")
+
+    def test_term_of_proposals(self) -> None:
+        """A former leader passes on a write that is not bound to its term, although the write was repeated."""
+        self.assert_noticed("term-of-proposals", "applied twice")
+
+    def test_commit_before_repeating(self) -> None:
+        """The log of a new leader may contain the first attempt."""
+        self.assert_noticed("commit-before-repeating", "applied twice")
+
+    def test_no_repeat_after_snapshots(self) -> None:
+        """So may a snapshot."""
+        self.assert_noticed("no-repeat-after-snapshots", "applied twice")
 
     def test_commit_before_follower_reads(self) -> None:
         """A new leader's commit index may be lower than that of its predecessor."""

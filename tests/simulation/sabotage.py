@@ -31,6 +31,7 @@ from twistedkv.quotas.accounts import UserAccount, limits_from
 from twistedkv.quotas.inflight import InFlight
 from twistedkv.quotas.prefixes import PrefixLimits
 from twistedkv.quotas.users import UserLimits
+from twistedkv.raft.follower import Follower
 from twistedkv.raft.leading.leader import Leader
 from twistedkv.raft.messages import Entry, HardState, Message, Role, SnapshotMeta
 from twistedkv.raft.node import RaftNode
@@ -38,6 +39,7 @@ from twistedkv.raft.state import RaftState, StuckReason
 from twistedkv.server.backup import retention
 from twistedkv.server.backup.trust import TrustBackup
 from twistedkv.server.core.leaseclock import LeaseClock
+from twistedkv.server.core.proposals import ProposalQueue
 from twistedkv.server.core.readmemory import MemoryAccount
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.watchdog import Watchdog
@@ -238,6 +240,20 @@ def _confirm_rounds_by_request(leader: Leader, request: Message) -> None:
     _on_read_request(leader, request)
 
 
+_forward, _enqueue = Follower.propose, ProposalQueue._enqueue
+
+
+def _repeat_at_the_election(proposals: ProposalQueue) -> None:
+    proposals.term_began(proposals.node.term)
+
+
+def _enqueue_as_repeatable(proposals: ProposalQueue, request_id: int, data: bytes, *more: Any) -> None:
+    """Keeps the data of leader-only requests, too."""
+    _enqueue(proposals, request_id, data, *more)
+    if request_id in proposals._leader_only:
+        proposals.waiters.add(request_id, proposals.waiters.take(request_id), proposals.clock.seconds(), data)
+
+
 def _nothing(*_: object) -> None:
     """Takes the place of a safeguard."""
 
@@ -262,6 +278,10 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "quorum-of-follower-reads": [(Leader, "_is_quorum_with", lambda *_: True)],
         "commit-before-follower-reads": [(Leader, "_on_read_request", _answer_before_a_commit)],
         "scope-of-follower-reads": [(Leader, "_on_read_request", _confirm_rounds_by_request)],
+        "term-of-proposals": [(Follower, "propose", lambda follower, entries, **_: _forward(follower, entries))],
+        "commit-before-repeating": [(ProposalQueue, "leader_began", _repeat_at_the_election)],
+        "no-repeat-after-snapshots": [(ProposalQueue, "restored", ProposalQueue.term_began)],
+        "no-repeat-of-expiries": [(ProposalQueue, "_enqueue", _enqueue_as_repeatable)],
         "limit-of-reads": [(MemoryAccount, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],
         "limit-of-v2-events": [(V2History, "_trim", _nothing)],

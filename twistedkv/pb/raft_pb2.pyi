@@ -42,6 +42,7 @@ class MessageType(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     MsgForgetLeader: _ClassVar[MessageType]
     MsgLeaseQueries: _ClassVar[MessageType]
     MsgLeaseAnswers: _ClassVar[MessageType]
+    MsgBoundProp: _ClassVar[MessageType]
 
 class ConfChangeTransition(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -84,6 +85,7 @@ MsgStorageApplyResp: MessageType
 MsgForgetLeader: MessageType
 MsgLeaseQueries: MessageType
 MsgLeaseAnswers: MessageType
+MsgBoundProp: MessageType
 ConfChangeTransitionAuto: ConfChangeTransition
 ConfChangeTransitionJointImplicit: ConfChangeTransition
 ConfChangeTransitionJointExplicit: ConfChangeTransition

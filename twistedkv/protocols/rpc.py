@@ -114,6 +114,11 @@ class Call:
         return client_of(self.caller.user or peer.user, peer.common_name, peer.host)
 
     @property
+    def is_cancelled(self) -> bool:
+        """Whether the client has stopped waiting for a call that has no response yet."""
+        return self.done
+
+    @property
     def writable(self) -> bool:
         """False while earlier messages are still queued: send nothing more until ``on_writable`` is called."""
         raise NotImplementedError

@@ -115,6 +115,11 @@ class WriteReservation:
     waiter: WriteWaiter
     client: Client
 
+    @property
+    def is_cancelled(self) -> bool:
+        """See :class:`~twistedkv.server.waiters.Waiter`."""
+        return self.waiter.is_cancelled
+
     def reply(self, message: bytes, /) -> None:
         """The write was applied."""
         self.in_flight.remove(self.puts, self.spent)

@@ -239,6 +239,10 @@ class _Grant(Call):
         self._account = account
         account.grants += 1
 
+    @property
+    def is_cancelled(self) -> bool:
+        return self._call.is_cancelled
+
     def reply(self, message: bytes) -> None:
         self.release()
         self._call.reply(message)

@@ -18,12 +18,13 @@ class Follower:
 
     # --- requests of this node ---------------------------------------------------------------------
 
-    def propose(self, entries: Sequence[Entry]) -> None:
+    def propose(self, entries: Sequence[Entry], *, bound: bool = False) -> None:
         """Forward proposals to the leader, in order, in messages of limited size."""
         leader, limit_bytes = self._known_leader(), self._state.config.max_size_per_message_bytes
+        kind = MessageType.BOUND_PROPOSE if bound else MessageType.PROPOSE
         while entries:
             count = count_within(entries, limit_bytes)
-            self._state.send(Message(MessageType.PROPOSE, leader, entries=entries[:count]))
+            self._state.send(Message(kind, leader, entries=entries[:count]))
             entries = entries[count:]
 
     def read(self, context: bytes, *, with_term: bool = False) -> None:
@@ -68,7 +69,7 @@ class Follower:
                 if message.sender == state.leader:
                     state.answer_read(ReadState(message.index, message.entries[0].data))
             case _:
-                pass  # Late responses to requests from an earlier role are ignored.
+                pass  # Late responses and bound proposals, which are for an earlier role, are ignored.
 
     def send_status(self, context: bytes = b"") -> None:
         """Report this node's status to the leader, in the form of a heartbeat response.

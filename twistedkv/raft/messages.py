@@ -77,10 +77,13 @@ class MessageType(IntEnum):
     # etcd does not have these two. They share the streams of Raft's messages, have no term, and are not for the node.
     LEASE_QUERIES = 1000
     LEASE_ANSWERS = 1001
+    # A PROPOSE that only the leader of its term accepts, and that is never passed on. etcd does not have it either.
+    BOUND_PROPOSE = 1002
 
 
 # Requests forwarded to the leader, which are valid in any term (etcd raft.go, send).
 FORWARDED = frozenset({MessageType.PROPOSE, MessageType.READ_INDEX})
+PROPOSALS = frozenset({MessageType.PROPOSE, MessageType.BOUND_PROPOSE})
 
 
 class Snapshot(NamedTuple):

@@ -167,8 +167,12 @@ class RaftNode(RaftState):
         else:
             self._become_candidate(transfer=transfer)
 
-    def propose(self, datas: Sequence[bytes]) -> None:
+    def propose(self, datas: Sequence[bytes], *, bound: bool = False) -> None:
         """Append entries to the cluster's log. They may still be lost; proposing them again may append them twice.
+
+        Args:
+            bound: whether they may only become entries of the current term, as a leader's own always do. A leader that
+                does not know ``BOUND_PROPOSE`` ignores them.
 
         Raises:
             ProposalDropped: the entries cannot be accepted now. None was appended.
@@ -176,7 +180,7 @@ class RaftNode(RaftState):
         if self._as_leader is not None:
             self._as_leader.propose(datas)
         else:
-            self._as_follower.propose([Entry(0, 0, data) for data in datas])
+            self._as_follower.propose([Entry(0, 0, data) for data in datas], bound=bound)
 
     def propose_conf_change(self, change: ConfChange) -> None:
         """Like :meth:`propose`, for a membership change. When the entry is committed, call :meth:`apply_conf_change`.

@@ -24,6 +24,8 @@ def is_valid(message: Message) -> bool:
         return False  # Every sender has a term, and has no entry of a later term.
     if kind is MessageType.APPEND:
         return not message.entries or _follow(message.entries, message.index, message.log_term, term)
+    if kind is MessageType.BOUND_PROPOSE:
+        return bool(message.entries)
     if kind is MessageType.SNAPSHOT:
         return _fits(message.snapshot, term)
     return kind is not MessageType.READ_INDEX_RESPONSE or len(message.entries) == 1

@@ -378,6 +378,7 @@ def _build_requests(
         metrics=metrics,
         wake=lifecycle.wake,
         v2_refusal=cluster.guard.refusal,
+        can_bind=cluster.replication.leader_has_bound_proposals,
         memory=config.memory,
     )
     write_queues = WriteQueues(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heappush
 from itertools import count
 from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
@@ -30,8 +30,12 @@ class Waiter(Protocol[T_contra]):
 
     The result is the encoded response with its header (``Waiter[bytes]``) or, for the v2 keys API, an event
     (``Waiter[V2Event]``). A client's gRPC call is passed as the waiter of its own proposal, because
-    :class:`twistedkv.protocols.rpc.Call` has these two methods. That saves an object and a call for each request.
+    :class:`twistedkv.protocols.rpc.Call` has this interface. That saves an object and a call for each request.
     """
+
+    @property
+    def is_cancelled(self) -> bool:
+        """Whether the client has stopped waiting. If the proposal is then lost, it is not repeated."""
 
     def reply(self, result: T_contra, /) -> None:
         """The entry was applied."""
@@ -48,6 +52,11 @@ class DeferredWaiter(Generic[T]):
         self.reply = self.deferred.callback
         self.fail = self.deferred.errback
 
+    @property
+    def is_cancelled(self) -> bool:
+        """See :class:`Waiter`."""
+        return self.deferred.called
+
 
 class RequestWaiters:
     """The waiters by request id, oldest first. v2 and v3 requests never share an id."""
@@ -63,6 +72,9 @@ class RequestWaiters:
     def __len__(self) -> int:
         return len(self._waiters)
 
+    def __iter__(self) -> Iterator[int]:
+        return iter(self._waiters)
+
     def __contains__(self, request_id: int) -> bool:
         return request_id in self._waiters
 
@@ -77,7 +89,7 @@ class RequestWaiters:
         """Add a waiter, whose timeout starts at ``now_s``.
 
         Args:
-            data: the data of the log entry.
+            data: the data of the log entry. Without it, the request is never proposed again.
             decoded: the request in that entry, for :meth:`decoded`.
         """
         self._waiters[request_id] = (waiter, now_s + self._timeout_s, data)
@@ -107,15 +119,10 @@ class RequestWaiters:
             self.take(request_id)
         return late
 
-    def up_to(self, request_id: int, but: Container[int] = ()) -> list[Waiter[Any]]:
-        """Remove and return the waiters up to this id (inclusive), except those in ``but``. Ids must be ascending."""
-        taken: list[Waiter[Any]] = []
-        for waiter_id in list(self._waiters):
-            if waiter_id > request_id:
-                break
-            if waiter_id not in but:
-                taken.append(self.take(waiter_id))
-        return taken
+    def awaited_data(self, request_id: int) -> bytes:
+        """The data that was added with a waiter; empty if the waiter is removed or cancelled."""
+        waiter, _, data = self._waiters.get(request_id, _NOBODY)
+        return b"" if waiter is None or waiter.is_cancelled else data
 
     def empty(self) -> list[Waiter[Any]]:
         """Remove and return all waiters."""

@@ -72,6 +72,7 @@ class RunChecks:
         self.elections = 0
         self._votes: dict[tuple[int, int], int] = {}  # by member and term
         self._applied_before: dict[bytes, int] = {}  # the last applied index when each read request was first sent
+        self._applied_at: dict[bytes, int] = {}  # by the data of the entry, which has the id of its request
         # By term and index, with the previous entry's term.
         self._entries: dict[tuple[int, int], tuple[Entry, int]] = {}
 
@@ -172,6 +173,8 @@ class RunChecks:
             watched.tree(member.state.applier.v2),
         )
         is_first = self.truth.apply(index, applied, member.wal.node.term)
+        if is_first and entry.data and self._applied_at.setdefault(entry.data, index) != index:
+            raise Violation(f"a request is applied twice, at {self._applied_at[entry.data]} and at {index}")
         if is_first and outcome.revoked:
             self._lease_ended(outcome.revoked)
         if is_first and outcome.shuts_out:

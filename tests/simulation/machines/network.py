@@ -18,7 +18,7 @@ from tests.simulation.machines.clock import ProcessTime, SimulatedClock
 from tests.simulation.machines.deliveries import NOTICE_S, Delivery, Question, Site
 from twistedkv.protocols.peer.interfaces import PeerReply, PeerVersion
 from twistedkv.protocols.peer.receiver import PeerReceiver
-from twistedkv.raft.messages import Message, MessageType
+from twistedkv.raft.messages import PROPOSALS, Message, MessageType
 from twistedkv.raft.wire import EntryEncoder, decode_message, encode_message
 
 
@@ -76,6 +76,7 @@ class SimulatedNetwork:
         self._cut: dict[tuple[int, int], float] = {}  # interrupted directions, and since when
         self._open_since_s: dict[tuple[int, int], float] = {}  # last repair of each connection; smaller id first
         self._free_s: dict[tuple[int, int], float] = {}  # arrival time of the last ordered message
+        self._delayed: list[tuple[SimulatedTransport, bytes]] = []  # until the partition ends
 
     @property
     def cut_share(self) -> float:
@@ -98,6 +99,9 @@ class SimulatedNetwork:
         for source, target in self._cut:
             self._open_since_s[_pair(source, target)] = self.clock.seconds()
         self._cut.clear()
+        for port, message in self._delayed:
+            port.time.from_outside(self.random.random(), port.arrived, [message])
+        self._delayed.clear()
 
     def is_cut(self, source: int, target: int) -> bool:
         """Whether messages in this direction are lost."""
@@ -172,6 +176,14 @@ class SimulatedNetwork:
             and self.random.random() < 0.5
         ):
             port.time.from_outside(self.random.random() ** 2 * _LATEST_COPY_S, port.arrived, [message])
+
+    def maybe_delay(self, source: int, target: int, message: bytes) -> bool:
+        """Often keep a message that a partition would lose, and deliver it when the partition ends, as TCP does."""
+        port = self._ports.get(target)
+        if port is None or not self.is_cut(source, target) or self.random.random() < 0.5:
+            return False
+        self._delayed.append((port, message))
+        return True
 
     def _arrive(self, source: int, port: SimulatedTransport, batch: list[bytes]) -> None:
         arrives_s = self.clock.seconds() + self.delay_s()
@@ -260,7 +272,9 @@ class SimulatedTransport:
     def version(self, member_id: int) -> PeerVersion:
         """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
         extended = self._network.has_extensions
-        return PeerVersion(3, 5, is_ours=True, batches_leases=extended, has_fast_reads=extended)
+        return PeerVersion(
+            3, 5, is_ours=True, batches_leases=extended, has_fast_reads=extended, has_bound_proposals=extended
+        )
 
     def send(self, messages: Sequence[Message]) -> None:
         """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
@@ -270,13 +284,17 @@ class SimulatedTransport:
         forwards = set()
         for message in messages:
             self._network.observer.sent(message)
-            if message.to in self._peers or message.to in self._remotes or self._accepts_any_member:
-                batches.setdefault(message.to, []).append(encode_message(message, self._entries))
-                if message.type is MessageType.PROPOSE:
-                    # Real connections do not repeat messages, and Raft would apply these twice.
-                    forwards.add(message.to)
-                elif message.type in _READ_MESSAGES:
-                    self._network.maybe_repeat_late(self.me, message.to, batches[message.to][-1])
+            if not (message.to in self._peers or message.to in self._remotes or self._accepts_any_member):
+                continue
+            encoded = encode_message(message, self._entries)
+            if message.type in PROPOSALS:
+                if self._network.maybe_delay(self.me, message.to, encoded):
+                    continue
+                # Real connections do not repeat messages, and Raft would apply these twice.
+                forwards.add(message.to)
+            elif message.type in _READ_MESSAGES:
+                self._network.maybe_repeat_late(self.me, message.to, encoded)
+            batches.setdefault(message.to, []).append(encoded)
         for target, batch in batches.items():
             if not self._network.carry(self, target, batch, once=target in forwards):
                 self.receiver.unreachable(target)

@@ -144,6 +144,7 @@ class RecordedResult:
         self.message: bytes | None = None
         self.event: V2Event | None = None  # of a request to the v2 keys API
         self.error: BaseException | None = None
+        self.is_cancelled = False
 
     def reply(self, result: bytes | V2Event | None) -> None:
         assert not self.done, "answered twice"

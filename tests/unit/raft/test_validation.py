@@ -149,7 +149,7 @@ def usual(kind: MessageType, node: RaftNode, sender: int = 2, term: int | None =
     last = node.log.last_index
     message = Message(kind, 1, sender, 0 if kind in FORWARDED else term)
     match kind:
-        case MessageType.PROPOSE | MessageType.READ_INDEX | MessageType.READ_INDEX_RESPONSE:
+        case MessageType.PROPOSE | MessageType.BOUND_PROPOSE | MessageType.READ_INDEX | MessageType.READ_INDEX_RESPONSE:
             message.entries = (Entry(0, 0, b"c"),)
         case MessageType.APPEND:
             message.index, message.log_term = last, node.log.last_term
@@ -168,6 +168,7 @@ def usual(kind: MessageType, node: RaftNode, sender: int = 2, term: int | None =
 def said_by_nobody(node: RaftNode) -> Iterator[tuple[str, Message]]:
     """Messages that are invalid for every receiver, in this node's term and in a later one."""
     for term in (max(node.term, 1), node.term + 3):
+        yield "BOUND_PROPOSE without entries", Message(MessageType.BOUND_PROPOSE, 1, 2, term)
         for kind in MessageType:
             yield f"{kind.name} of nobody", usual(kind, node, 0, term)
             if kind is not MessageType.TRANSFER_LEADER:
@@ -291,6 +292,13 @@ class TableTests(SynchronousTestCase):
                 tried += 1
         self.assertGreater(tried, 100)
 
+    def test_only_a_leader_accepts_a_bound_proposal(self) -> None:
+        for state in ("follower", "without leader", "pre-candidate", "candidate"):
+            node = STATES[state]()
+            before = state_of(node)
+            node.step(usual(MessageType.BOUND_PROPOSE, node, 3))
+            self.assertEqual(state_of(node), before, state)
+
     def test_valid_messages_are_accepted(self) -> None:
         """Messages that fit the state are accepted, so the tests above do not pass by ignoring everything."""
         for state, kind, sender, term in (
@@ -314,6 +322,7 @@ class TableTests(SynchronousTestCase):
             ("leader", MessageType.APPEND_RESPONSE, 2, 1),
             ("leader", MessageType.HEARTBEAT_RESPONSE, 2, 1),
             ("leader", MessageType.PROPOSE, STRANGER, 0),
+            ("leader", MessageType.BOUND_PROPOSE, 2, 1),
             ("leader", MessageType.READ_INDEX, STRANGER, 0),
             ("leader", MessageType.TRANSFER_LEADER, 3, 1),
             ("handing over", MessageType.TRANSFER_LEADER, 1, 1),

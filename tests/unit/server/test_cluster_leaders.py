@@ -9,7 +9,11 @@ from twistedkv.errors import (
     LeaderFailureTimeoutError,
     RequestTimeoutError,
 )
+from twistedkv.protocols.peer.interfaces import PeerVersion
+from twistedkv.raft.messages import Message, MessageType
 from twistedkv.server.membership.transfer import transfer
+
+WITH_BOUND_PROPOSALS = dict.fromkeys(range(1, 6), PeerVersion(3, 5, is_ours=True, has_bound_proposals=True))
 
 
 class HandoverTests(WiredCase):
@@ -75,6 +79,11 @@ class HandoverTests(WiredCase):
 
     def test_a_put_that_cannot_be_passed_on(self) -> None:
         """When its client gets the error, the former leader has dropped it, so it cannot replace a later value."""
+        self.assert_error(self.put_while_the_leaders_are_separated(), LeaderFailureTimeoutError)
+        self.assertEqual(self.leader().member.state.applier.store.revision, 2)
+
+    def put_while_the_leaders_are_separated(self):
+        """Returns the answer to a put that the former leader holds. A second put follows before the leaders meet."""
         self.cluster(5)
         old = self.leader()
         target, asked, *_ = self.followers()
@@ -85,11 +94,10 @@ class HandoverTests(WiredCase):
         self.run_for(1.5 * DELAY_S)
         self.wires.cut[frozenset((old.member_id, target.member_id))] = self.clock.seconds()
         self.done(first)
-        self.assert_error(first, LeaderFailureTimeoutError)
         self.done(asked.put(b"k", b"second"))
         self.wires.heal()
         self.assert_equal_states()
-        self.assertEqual(old.member.state.applier.store.revision, 2)
+        return first
 
     def test_a_new_member_during_a_handover(self) -> None:
         """A membership change is carried out, even if the new leader needs a while to commit its first entry."""
@@ -110,12 +118,88 @@ class HandoverTests(WiredCase):
         self.assertIn(7, target.member.cluster.membership.members)
 
 
+class BoundHandoverTests(HandoverTests):
+    """The same if the former leader drops the proposals, and their own members repeat them."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.wires.versions |= WITH_BOUND_PROPOSALS
+
+    def test_a_put_that_cannot_be_passed_on(self) -> None:
+        """The put succeeds without the former leader, which does not add its copy when it returns."""
+        self.assertEqual(self.put_while_the_leaders_are_separated().revision, 2)
+        self.assertEqual(self.leader().member.state.applier.store.revision, 3)
+
+
+class RepeatedPutTests(WiredCase):
+    """Puts that followers have bound to the term of a leader that fails."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.wires.versions |= WITH_BOUND_PROPOSALS
+
+    def test_two_failovers_in_a_row(self) -> None:
+        """The second leader fails as soon as a follower has repeated its puts. Both leaders return."""
+        self.cluster(5)
+        first, followers = self.leader(), self.followers()
+        self.run_for(1.0)
+        self.crash(first)
+        answers = {each.member_id: [each.put(b"k"), each.put(b"k")] for each in followers}
+        second, (follower, *_) = self.leader(), self.followers()
+        self.until(lambda: follower.member.state.applier.applied_term == second.member.wal.node.term)
+        self.wires.isolate(second.member_id)
+        self.assertFalse(answers[follower.member_id][0].done)
+        self.done(*answers[follower.member_id])
+        self.wires.heal()
+        self.start(first)
+        for earlier, later in answers.values():
+            self.done(earlier, later)
+            self.assertLess(earlier.revision, later.revision)
+        self.assert_equal_states()
+        self.assertEqual(first.member.state.applier.store.revision, 9)
+
+    def test_the_first_attempt_arrives_when_its_leader_leads_again(self) -> None:
+        self.cluster()
+        old, (asked, _) = self.leader(), self.followers()
+        self.run_for(1.0)
+        replication, delayed = old.member.cluster.replication, list[Message]()
+        delay = self.patch(replication.forwarded, "add", delayed.append)
+        answer = asked.put(b"k")
+        self.until(lambda: delayed)
+        delay.restore()
+        self.assertIs(delayed[0].type, MessageType.BOUND_PROPOSE)
+        for leader, target in ((old, asked), (asked, old)):
+            transfer(leader.member, target.member_id, 1.0)
+            self.run_for(1.0)
+            self.assertIs(self.leader(), target)
+            replication.received(delayed[0])
+            self.run_for(1.0)
+            self.assertEqual((answer.revision, old.member.state.applier.store.revision), (2, 2))
+
+    def test_a_put_in_a_snapshot_is_not_repeated(self) -> None:
+        self.cluster(snapshot_count="10", snapshot_catchup_entries="2")
+        old, (asked, other) = self.leader(), self.followers()
+        self.run_for(1.0)
+        unreachable = self.patch(asked.member.wal.node, "step", lambda message: None)
+        answer = asked.put(b"once")
+        for _ in range(30):
+            self.done(old.put(b"k"))
+        self.run_for(1.0)
+        transfer(old.member, other.member_id, 1.0)
+        self.until(lambda: other.member.is_leader)
+        unreachable.restore()
+        self.done(answer)
+        self.assertIn((asked.member_id, True), self.wires.snapshots)
+        self.assert_error(answer, LeaderFailureTimeoutError)
+        self.assert_equal_states()
+        self.assertEqual(old.member.state.applier.store.revision, 32)
+
+
 class LeaderLossTests(WiredCase):
     """Requests during a change of leader."""
 
     def test_a_put_lost_with_its_leader(self) -> None:
-        """A put accepted by a disconnected leader fails, before its timeout, when that member applies the new leader's
-        first entry. No member has it."""
+        """A disconnected leader proposes its client's put again when it applies the new leader's first entry."""
         self.cluster()
         old = self.leader()
         self.wires.isolate(old.member_id)
@@ -126,9 +210,9 @@ class LeaderLossTests(WiredCase):
         self.wires.heal()
         self.done(lost)
         self.assertLess(self.clock.seconds() - asked_s, 1.0)
-        self.assert_error(lost, LeaderFailureTimeoutError)
+        self.assertEqual(lost.revision, 2)
         self.assert_equal_states()
-        self.assertEqual([each.member.state.applier.store.revision for each in self.running()], [1, 1, 1])
+        self.assertEqual([each.member.state.applier.store.revision for each in self.running()], [2, 2, 2])
 
     def test_a_put_that_the_next_leader_has_is_answered_once(self) -> None:
         """If a put has reached a majority before its leader fails, the member that received it still answers with its

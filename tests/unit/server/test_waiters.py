@@ -34,20 +34,21 @@ class RequestWaitersTests(SynchronousTestCase):
         self.assertEqual(waiting.empty(), waiters[2:])
         self.assertEqual(len(waiting), 0)
 
-    def test_waiters_of_a_former_leader(self) -> None:
-        """All waiters up to a request id are returned, but no later ones."""
+    def test_data_is_awaited_until_the_answer_or_the_cancellation(self) -> None:
         waiting = RequestWaiters(7.0)
-        waiters = [DeferredWaiter() for _ in range(4)]
-        for number, waiter in enumerate(waiters, 10):
-            waiting.add(number, waiter, 0.0)
-        self.assertEqual(waiting.up_to(11), waiters[:2])
-        self.assertEqual(waiting.up_to(11), [])
-        self.assertEqual(waiting.empty(), waiters[2:])
+        waiters = [DeferredWaiter() for _ in range(3)]
+        for number, waiter in enumerate(waiters):
+            waiting.add(number, waiter, 0.0, b"data")
+        waiting.take(0)
+        waiters[1].deferred.cancel()
+        self.failureResultOf(waiters[1].deferred)
+        self.assertEqual(list(waiting), [1, 2])
+        self.assertEqual([waiting.awaited_data(number) for number in range(3)], [b"", b"", b"data"])
 
     def test_decoded_requests(self) -> None:
         """A decoded request is found by the data of its entry for as long as somebody waits for it."""
         waiting, put = RequestWaiters(7.0), PutRequest(key=b"k")
-        ends = (lambda: waiting.take(1), lambda: waiting.expired(8.0), lambda: waiting.up_to(1), waiting.empty)
+        ends = (lambda: waiting.take(1), lambda: waiting.expired(8.0), waiting.empty)
         for end in ends:
             waiting.add(1, DeferredWaiter(), 0.0, b"data", put)
             self.assertEqual(waiting.decoded(b"data"), (1, put))

@@ -323,6 +323,10 @@ class ServiceCall(Call):
         return b"".join(self.parts)
 
     @property
+    def is_cancelled(self) -> bool:
+        return self.done or self.exchange.is_over
+
+    @property
     def writable(self) -> bool:
         return True
 

@@ -251,6 +251,10 @@ class _Unnesting:
         self._call = call
         self.client = call.client
 
+    @property
+    def is_cancelled(self) -> bool:
+        return self._call.is_cancelled
+
     def fail(self, error: BaseException) -> None:
         self._call.fail(error)
 

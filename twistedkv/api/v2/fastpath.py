@@ -71,5 +71,4 @@ class _Sets(NamedTuple):
         if value is None or not keys.access.open_to_all():
             return fallback.serve(body, peer, writer)
         change = ValueSet(path, value.decode("utf-8", "surrogateescape"))
-        keys.set_value(change, start + value_field(value), grant, writer.respond, peer)
-        return None
+        return keys.set_value(change, start + value_field(value), grant, writer.respond, peer)

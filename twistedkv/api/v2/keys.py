@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
@@ -117,7 +117,8 @@ class KeysEndpoint:
         if key_request.method not in READS:
             write = _Write(self, respond, key_request.no_value, grant, self.store.index, peer)
             self.proposer.propose_v2(self._proposal(key_request), write)
-        elif key_request.quorum and key_request.method == "GET":
+            return write.cancel
+        if key_request.quorum and key_request.method == "GET":
             read = partial(self._read_later, key_request, grant, respond, peer, writer)
             self.reads.when_readable(read, partial(self.fail, respond))
         elif key_request.wait:
@@ -126,10 +127,13 @@ class KeysEndpoint:
             return self._read(key_request, grant, respond, peer, writer)
         return None
 
-    def set_value(self, change: ValueSet, fields: bytes, grant: AccessGrant, respond: Respond, peer: CallPeer) -> None:
-        """Set the value of a key; ``fields`` is the same change as an encoded ``Request`` without id."""
+    def set_value(
+        self, change: ValueSet, fields: bytes, grant: AccessGrant, respond: Respond, peer: CallPeer
+    ) -> Callable[[], None]:
+        """Set the value of a key; see :meth:`serve`. ``fields`` is the change as an encoded ``Request`` without id."""
         write = _Write(self, respond, False, grant, self.store.index, peer)
         self.proposer.propose_v2(fields, write, decoded=change)
+        return write.cancel
 
     def written(self, respond: Respond, event: V2Event, *, no_value: bool, is_revoked: bool) -> None:
         """Send the response to a write.
@@ -372,7 +376,8 @@ class _ListingCall:
         self.writer.abort()
 
 
-class _Write(NamedTuple):
+@dataclass(eq=False, slots=True)
+class _Write:
     """The client that waits for a write to be applied."""
 
     keys: KeysEndpoint
@@ -381,11 +386,16 @@ class _Write(NamedTuple):
     grant: AccessGrant
     checked_index: int  # The index of the store when the grant was given.
     peer: CallPeer
+    is_cancelled: bool = False
 
     @property
     def client(self) -> Client:
         """See :mod:`twistedkv.server.core.writequeues`."""
         return self.peer.client
+
+    def cancel(self) -> None:
+        """Record that the client has disconnected."""
+        self.is_cancelled = True
 
     def reply(self, event: V2Event) -> None:
         """See :class:`~twistedkv.server.waiters.Waiter`."""

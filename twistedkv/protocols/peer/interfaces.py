@@ -24,6 +24,7 @@ class PeerVersion(NamedTuple):
     ignores_hashes: bool = False  # Whether it says that it does not compare the hashes of compactions.
     batches_leases: bool = False  # Whether it says that it answers messages of the type LEASE_QUERIES.
     has_fast_reads: bool = False  # Whether it says that requests for a read index may overlap and have a term.
+    has_bound_proposals: bool = False  # Whether it says that it accepts messages of the type BOUND_PROPOSE.
 
 
 class PeerReply(NamedTuple):

@@ -247,7 +247,7 @@ class Leader:
                 self._on_append_accepted(message, progress)
             return
         match kind:
-            case MessageType.PROPOSE:
+            case MessageType.PROPOSE | MessageType.BOUND_PROPOSE:
                 self.propose_entries(message.entries)
             case MessageType.READ_INDEX:
                 self._on_read_request(message)

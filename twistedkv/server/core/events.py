@@ -181,6 +181,7 @@ class MemberEvents:
             self.other_versions.restored()
             self.hub.restored()
             self.wal_compactor.restored()
+            self.proposals.restored(self.applier.applied_term)
             self.node.report_applied(self.applier.applied_index)
             self._notify_of_change()
         for steps in (self.applier.v2.hub.deliver_postponed(), loaded.v2.discard(self.slicer.size)):
@@ -201,7 +202,7 @@ class MemberEvents:
     def term_began(self, term: int) -> None:
         """The first entry of a leader's term was applied, and so were all entries committed by earlier leaders.
 
-        So the leases are complete, and requests that were lost with earlier leaders can be failed.
+        So the leases are complete, and requests that were lost with earlier leaders can be repeated or failed.
         """
         if self._is_leader and term == self.node.term:
             self.leases.lead()

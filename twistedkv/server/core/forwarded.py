@@ -3,6 +3,8 @@
 During an election or a leadership transfer, Raft would drop them, and their clients would get an error or wait for a
 timeout. So they are held until there is a leader again. etcd holds them during an election, but not during a transfer.
 They are also held while the leader is full, because too much of its log is not applied.
+
+A proposal that is bound to a term is held, too. Raft drops it if that term has ended by then.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ class ForwardedProposals:
         self.held_bytes = 0
 
     def add(self, proposal: Message) -> None:
-        """Pass on a ``PROPOSE`` message, or hold it.
+        """Pass a ``PROPOSE`` or ``BOUND_PROPOSE`` message to the node, or hold it.
 
         The message is dropped if the held proposals would exceed what a leader may have uncommitted.
         """

@@ -1,9 +1,7 @@
 """Collects requests during a reactor iteration, proposes them to Raft as one batch, and handles their timeouts.
 
-Without a leader, requests are kept until there is one or until they time out. If a request was proposed to a former
-leader and is not in the new leader's log, it is probably lost. Its client gets an error as soon as the new leader's
-first entry is applied, without waiting for the timeout. After a leadership transfer, the error comes later, because the
-former leader may still pass the request on; see :mod:`twistedkv.server.core.forwarded`.
+Without a leader, requests are kept until there is one or until they time out. For those that were proposed to a former
+leader, see :mod:`twistedkv.server.core.lostproposals`.
 
 Source: etcd ``server/etcdserver/v3_server.go`` (processInternalRaftRequestOnce, parseProposeCtxErr) and ``server.go``
 (configure).
@@ -12,7 +10,7 @@ Source: etcd ``server/etcdserver/v3_server.go`` (processInternalRaftRequestOnce,
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
@@ -20,6 +18,7 @@ from typing import Any, Final
 
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
 
 from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.errors import (
@@ -42,8 +41,8 @@ from twistedkv.protocols.peer.interfaces import PeerTransport
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import ProposalDropped, Role
 from twistedkv.raft.node import RaftNode
-from twistedkv.server.core.forwarded import HOLD_TIMEOUTS
 from twistedkv.server.core.lifecycle import Lifecycle
+from twistedkv.server.core.lostproposals import LostProposals
 from twistedkv.server.core.writequeues import WriteQueues
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.sizelimit import ALWAYS_FITS_BYTES, SizeLimit
@@ -69,6 +68,8 @@ _HEADER_TAG: Final = varint(100 << 3 | 2)  # InternalRaftRequest.header
 # These are indexed by the length of the ID.
 _HEADER_STARTS: Final = tuple(_HEADER_TAG + bytes((size + 1, 0x08)) for size in range(11))
 
+_log = Logger(__name__)
+
 
 @dataclass(kw_only=True, eq=False)
 class ProposalQueue:
@@ -78,6 +79,7 @@ class ProposalQueue:
         new_id: creates request ids, each greater than the one before.
         wake: makes the drive loop call :meth:`propose_pending` soon.
         v2_refusal: returns the error for v2 requests if the cluster cannot take them now, otherwise None.
+        can_bind: returns whether proposals to the current leader can be bound to its term.
     """
 
     node: RaftNode
@@ -93,6 +95,7 @@ class ProposalQueue:
     metrics: Metrics
     wake: Callable[[], None]
     v2_refusal: Callable[[], KVError | None]
+    can_bind: Callable[[], bool]
     memory: MemoryLimit = UNLIMITED
 
     def __post_init__(self) -> None:
@@ -101,9 +104,9 @@ class ProposalQueue:
         self.pending_bytes = 0  # The total size of _pending.
         # The ids of the requests that are only valid while this member leads, each with its term.
         self._leader_only: dict[int, int] = {}
-        self._last_proposed = 0  # The id of the last proposed request.
-        self._before_leader = (0, 0)  # The current leader's term, and the last request proposed before it.
-        self._doubtful: tuple[float, int, Container[int]] | None = None  # When to call _fail_lost(), and its arguments.
+        self._lost = LostProposals(
+            waiters=self.waiters, clock=self.clock, election_s=self.election_s, metrics=self.metrics
+        )
         self._leader_since_s = 0.0
         self._changes: deque[ConfChange] = deque()  # Membership changes without an answer.
         self._change_proposed = False  # Whether the first of _changes is proposed.
@@ -126,8 +129,8 @@ class ProposalQueue:
         Args:
             body: the request as an encoded field of ``InternalRaftRequest``: tag, length, message.
             leading: whether only the leader may make this request. It fails if this member is not the leader, and it is
-                never forwarded: a leader that was paused may not know its successor yet, which would accept the request
-                as a client's.
+                never forwarded or repeated: a leader that was paused may not know its successor yet, which would accept
+                the request as a client's.
             decoded: the same request, if it is a put or a transaction. Then its entry need not be decoded when it is
                 applied.
         """
@@ -177,11 +180,13 @@ class ProposalQueue:
         if len(data) > limit_bytes or (len(data) > ALWAYS_FITS_BYTES and not self._can_be_stored(data)):
             waiter.fail(RequestTooLargeError())
             return
-        self.waiters.add(request_id, waiter, self.clock.seconds(), data, decoded)
         self.pending_bytes += len(data)
         self._pending[request_id] = data
         if leading:
             self._leader_only[request_id] = self.node.term
+            self.waiters.add(request_id, waiter, self.clock.seconds())  # Without its data, it cannot be repeated.
+        else:
+            self.waiters.add(request_id, waiter, self.clock.seconds(), data, decoded)
 
     def _can_be_stored(self, data: bytes) -> bool:
         # The record of a v2 event also has the previous value, which may be just as large.
@@ -210,9 +215,11 @@ class ProposalQueue:
 
     def propose_pending(self) -> None:
         """Propose everything that Raft accepts now."""
-        self._note_leader()
+        self._note_term()
         if self._leader_only:
             self._fail_leader_only()
+        if self._lost.undecided and self._lost.may_repeat_any:
+            return
         while self._has_v2 and self.node.leader and (refusal := self.v2_refusal()):
             self._refuse_v2(refusal)  # Refusing lets further writes leave their queues.
         try:
@@ -231,11 +238,15 @@ class ProposalQueue:
             except ProposalDropped:
                 return
             self._change_proposed = True
-            self._last_proposed = max(self._last_proposed, self._changes[0].id)
+
+    def _propose(self, batch: dict[int, bytes]) -> None:
+        bound = self.can_bind()
+        self.node.propose(list(batch.values()), bound=bound)
+        if not bound:
+            self._lost.never_repeat_up_to(next(reversed(batch)))
 
     def _propose_all(self) -> None:
-        self.node.propose(list(self._pending.values()))
-        self._last_proposed = next(reversed(self._pending))
+        self._propose(self._pending)
         self._pending, self.pending_bytes = {}, 0
         self._leader_only.clear()
         self._has_v2 = False
@@ -249,8 +260,7 @@ class ProposalQueue:
                 break
             batch[request_id] = data
             size_bytes += len(data)
-        self.node.propose(list(batch.values()))
-        self._last_proposed = next(reversed(batch))
+        self._propose(batch)
         self.pending_bytes -= size_bytes
         for request_id in batch:
             del self._pending[request_id]
@@ -280,40 +290,38 @@ class ProposalQueue:
     def leader_began(self) -> None:
         """Report that a new leader is known."""
         self._leader_since_s = self.clock.seconds()
-        self._note_leader()
 
-    def _note_leader(self) -> None:
-        """Remember the last request proposed before this leader.
+    def _note_term(self) -> None:
+        if self._lost.term != self.node.term:
+            self._lost.term_changed(self.node.term, self._proposed())
 
-        Called before each proposal, too, because the drive loop may report the leader only after further proposals.
-        """
-        term = self.node.term
-        if self.node.leader and self._before_leader[0] != term:
-            self._before_leader = (term, self._last_proposed)
+    def _proposed(self) -> list[int]:
+        """The ids of the requests and membership changes that are proposed and have no answer, ascending."""
+        waiting = {change.id for change in islice(self._changes, int(self._change_proposed), None)}
+        waiting.update(self._pending)
+        return [request_id for request_id in self.waiters if request_id not in waiting]
 
     def term_began(self, term: int) -> None:
-        """Fail the requests that were lost with earlier leaders.
+        """Repeat or fail the requests that were lost with earlier leaders.
 
         Called when a leader's first entry is applied. By then, all requests that its log has from earlier terms are
         answered.
         """
-        led, last_before = self._before_leader
-        if term != led:
-            return
-        # Changes that are not proposed yet cannot be lost.
-        kept = {change.id for change in islice(self._changes, int(self._change_proposed), None)}
-        if self.node.term_is_planned or self._doubtful:
-            self._doubtful = (self.clock.seconds() + HOLD_TIMEOUTS * self.election_s, last_before, kept)
-        else:
-            self._fail_lost(last_before, kept)
+        self._note_term()
+        repeated = self._lost.term_began(term, is_planned=self.node.term_is_planned)
+        if repeated:
+            _log.info("repeating the proposals that a former leader did not commit: {count}", count=len(repeated))
+            self._pending = repeated | self._pending
+            self.pending_bytes += sum(map(len, repeated.values()))
+            self._has_v2 = any(map(is_v2_entry, self._pending.values()))
+        self._lost.expire()
+        if self.has_pending:
+            self.wake()
 
-    def _fail_lost(self, last: int, kept: Container[int]) -> None:
-        """Fail the requests up to the id ``last``, except those in ``kept``."""
-        self._doubtful = None
-        for waiter in self.waiters.up_to(last, kept):
-            self.metrics.proposals_failed += 1
-            # The error is a timeout, because a delayed message may still get the request committed.
-            waiter.fail(LeaderFailureTimeoutError())
+    def restored(self, term: int) -> None:
+        """Report that a snapshot has replaced the state. ``term`` is that of its last entry."""
+        self._lost.never_repeat_up_to(max(self._proposed(), default=0))
+        self.term_began(term)
 
     def fail_all(self, error: KVError) -> None:
         """Fail all requests, because this member stops."""
@@ -323,8 +331,7 @@ class ProposalQueue:
     def expire(self) -> None:
         """Fail the requests that have timed out, with the most likely reason."""
         now_s = self.clock.seconds()
-        if self._doubtful and self._doubtful[0] <= now_s:
-            self._fail_lost(*self._doubtful[1:])
+        self._lost.expire()
         expired = self.waiters.expired(now_s)
         if not expired:
             return

@@ -18,7 +18,7 @@ from twistedkv.errors import KVError, RemovedError
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeV2
 from twistedkv.protocols.peer.interfaces import PeerTransport
 from twistedkv.raft import confchange, learnersnapshot
-from twistedkv.raft.messages import Entry, Message, MessageType
+from twistedkv.raft.messages import PROPOSALS, Entry, Message, MessageType
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.forwarded import ForwardedProposals
 from twistedkv.server.core.lifecycle import Lifecycle
@@ -79,6 +79,17 @@ class Replicator:
             return True
         version = self._peers.version(self.node.leader)
         return version is not None and version.has_fast_reads
+
+    def leader_has_bound_proposals(self) -> bool:
+        """Whether the leader is this member, or has announced that it accepts proposals that are bound to its term.
+
+        Its last announcement counts while it is disconnected, because that is when proposals are lost.
+        """
+        leader = self.node.leader
+        if leader == self.me:
+            return True
+        version = self._peers.version(leader) or self._release.others.known().get(leader)
+        return version is not None and version.has_bound_proposals
 
     # --- from Raft ---------------------------------------------------------------------------------
 
@@ -158,7 +169,7 @@ class Replicator:
                 self._routes[message.type](message)
             elif self.ownership is not None and not self.ownership.is_certain:
                 pass  # Another process may have taken over the WAL, so this Raft node must not act.
-            elif message.type is MessageType.PROPOSE:
+            elif message.type in PROPOSALS:
                 self.forwarded.add(message)
             elif learnersnapshot.is_request(message):
                 self._share_state(message)

@@ -164,6 +164,10 @@ class _Proposed:
         self._waiter = write.waiter
         self._size_bytes = write.size_bytes
 
+    @property
+    def is_cancelled(self) -> bool:
+        return self._waiter.is_cancelled
+
     def reply(self, result: Any, /) -> None:
         self._queues.answered(self._queue, self._size_bytes)
         self._waiter.reply(result)

@@ -52,6 +52,11 @@ class PhysicalCompaction:
         self._client = client
         self.fail = client.fail
 
+    @property
+    def is_cancelled(self) -> bool:
+        """See :class:`~twistedkv.server.waiters.Waiter`."""
+        return self._client.is_cancelled
+
     def reply(self, message: bytes) -> None:
         """The compaction was applied."""
         self._sweeper.swept(self._revision).addCallbacks(

@@ -116,10 +116,10 @@ class ClusterVersion(PeriodicTask):
                 "changing the cluster version from {current} to {wanted}", wanted=wanted, current=current or "none"
             )
             change = InternalRaftRequest(cluster_version_set=ClusterVersionSetRequest(ver=wanted))
-            await self.proposer.propose_request(change)
+            await self.proposer.propose_request(change, leading=True)
         elif is_over(downgrade, versions):
             _log.info("the cluster was downgraded to {target}", target=downgrade.target)
-            await self.proposer.propose_request(_END_OF_DOWNGRADE)
+            await self.proposer.propose_request(_END_OF_DOWNGRADE, leading=True)
         await self._raise_level(self._common_level(versions))
 
     async def _raise_level(self, level: int) -> None:

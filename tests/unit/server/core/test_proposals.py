@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-from random import Random
-
-from twisted.internet.task import Clock
-from twisted.trial.unittest import SynchronousTestCase
-
-from tests.support.members.nopeers import NoPeers
 from tests.support.members.station import RecordedResult
+from tests.unit.server.core.proposalscase import ELECTION_S, OTHER, THIRD, TIMEOUT_S, ProposalsCase, put
 from twistedkv.errors import (
     ConnectionLostTimeoutError,
     KVError,
@@ -23,22 +18,11 @@ from twistedkv.errors import (
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddLearnerNode
-from twistedkv.pb.rpc_pb2 import PutRequest
-from twistedkv.raft.config import RaftConfig
-from twistedkv.raft.log import RaftLog
-from twistedkv.raft.messages import ConfState, Entry, EntryType, HardState, Message, MessageType
-from twistedkv.raft.node import RaftNode
+from twistedkv.raft.messages import EntryType, MessageType
 from twistedkv.server.core import proposals
 from twistedkv.server.core.proposals import ProposalQueue
-from twistedkv.server.ids import RequestIds
-from twistedkv.server.metrics.metrics import Metrics
-from twistedkv.server.persistence.sizelimit import SizeLimit
-from twistedkv.server.waiters import RequestWaiters, Waiter
-from twistedkv.state.cluster.members import MemberInfo, Membership
+from twistedkv.server.waiters import Waiter
 from twistedkv.state.v2.requests import decode_entry
-
-ME, OTHER, THIRD = 1, 2, 3
-TIMEOUT_S, ELECTION_S = 7.0, 1.0
 
 
 class Again:
@@ -53,95 +37,6 @@ class Again:
 
     def fail(self, error: BaseException) -> None:
         self._asked.add(put(b"again"), self._waiter)
-
-
-def put(key: bytes) -> bytes:
-    """Encode a request as services do."""
-    return InternalRaftRequest(put=PutRequest(key=key)).SerializeToString()
-
-
-class ProposalsCase(SynchronousTestCase):
-    """One of three members, which follows or leads."""
-
-    def setUp(self) -> None:
-        self.clock = Clock()
-        self.wakeups = 0
-        self.peers = NoPeers(None)
-        self.metrics = Metrics()
-        self.waiting = RequestWaiters(TIMEOUT_S)
-        self.v2_refusal: KVError | None = None
-        self.node = RaftNode(
-            RaftConfig(ME, Random(1)),
-            RaftLog([Entry(1, 1, b"")]),
-            HardState(1, 0, 1),
-            ConfState((ME, OTHER, THIRD)),
-            1,
-        )
-        self.proposals = ProposalQueue(
-            node=self.node,
-            peers=self.peers,
-            membership=Membership({each: MemberInfo(each, (f"http://192.0.2.{each}:1",)) for each in (1, 2, 3)}),
-            waiters=self.waiting,
-            new_id=RequestIds(ME, 0).next,
-            clock=self.clock,
-            timeout_s=TIMEOUT_S,
-            election_s=ELECTION_S,
-            limit_bytes=1000,
-            database_limit=SizeLimit(lambda size_bytes: "", self.clock),
-            metrics=self.metrics,
-            wake=self.wake,
-            v2_refusal=lambda: self.v2_refusal,
-        )
-
-    def wake(self) -> None:
-        self.wakeups += 1
-
-    def add(self, key: bytes = b"k") -> RecordedResult:
-        answer = RecordedResult()
-        self.proposals.add(put(key), answer)
-        return answer
-
-    def drive(self) -> list[Message]:
-        """Process the node's output; returns the messages to send."""
-        sent: list[Message] = []
-        while self.node.has_ready():
-            ready = self.node.ready()
-            if ready.soft_state is not None and ready.soft_state.leader:
-                self.proposals.leader_began()
-            sent += [*ready.messages, *ready.responses]
-            self.node.advance(ready)
-        return sent
-
-    def follow(self, leader: int, term: int) -> None:
-        """Receive a heartbeat from a leader."""
-        self.node.step(Message(MessageType.HEARTBEAT, ME, sender=leader, term=term))
-
-    def lose_leader(self) -> None:
-        """Receive nothing for an election timeout."""
-        for _ in range(self.node.config.election_ticks):
-            self.node.tick()
-
-    def lead(self) -> None:
-        """Win an election."""
-        self.node.campaign()
-        self.drive()
-        for kind in (MessageType.PRE_VOTE_RESPONSE, MessageType.VOTE_RESPONSE):
-            term = self.node.term + (kind is MessageType.PRE_VOTE_RESPONSE)
-            self.node.step(Message(kind, ME, sender=OTHER, term=term))
-            self.drive()
-
-    def forwarded(self) -> list[bytes]:
-        """The keys of the puts forwarded to a leader since the last call."""
-        sent = [message for message in self.drive() if message.type is MessageType.PROPOSE]
-        return [
-            InternalRaftRequest.FromString(entry.data).put.key
-            for message in sent
-            for entry in message.entries
-            if entry.type is EntryType.NORMAL
-        ]
-
-    def assert_error(self, answer: RecordedResult, kind: type[KVError]) -> None:
-        self.assertIs(type(answer.error), kind)
 
 
 class BatchTests(ProposalsCase):
@@ -255,7 +150,7 @@ class BatchTests(ProposalsCase):
 
 
 class LeaderTests(ProposalsCase):
-    """Requests that were proposed to an earlier leader, when the first entry of a new one is applied."""
+    """Requests that were proposed to an earlier leader, and not bound to its term."""
 
     def test_proposals_to_an_earlier_leader_are_lost(self) -> None:
         """Requests proposed to the former leader fail when the new leader's first entry is applied."""

@@ -42,6 +42,10 @@ class _UnaryCall(Call):
         super().__init__(method, outer.head, outer.peer, message)
         self.response: Deferred[bytes] = Deferred()
 
+    @property
+    def is_cancelled(self) -> bool:
+        return self.response.called
+
     def reply(self, message: bytes) -> None:
         if not self.done:
             self.done = True
