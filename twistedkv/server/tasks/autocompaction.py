@@ -55,7 +55,7 @@ class AutoCompaction(PeriodicTask):
             return False
         request = InternalRaftRequest(compaction=CompactionRequest(revision=revision))
         with suppress(CompactedError):  # The revision may be compacted already, for example by a client.
-            await self.proposer.propose_request(request)
+            await self.proposer.propose_request(request, leading=True)
         self._last = revision
         return True
 

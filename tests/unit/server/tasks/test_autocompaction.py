@@ -25,7 +25,8 @@ class AutoCompactionTests(SynchronousTestCase):
     def start(self, kind: type[AutoCompaction], retention: float) -> None:
         kind(retention=retention, store=self.store, node=self.node, proposer=self, clock=self.clock).startService()
 
-    def propose_request(self, request: InternalRaftRequest) -> Deferred[bytes]:
+    def propose_request(self, request: InternalRaftRequest, *, leading: bool) -> Deferred[bytes]:
+        self.assertTrue(leading)
         if self.refusal is not None:
             return fail(self.refusal)
         self.compacted.append(request.compaction.revision)
