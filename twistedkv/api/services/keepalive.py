@@ -141,7 +141,7 @@ class KeepAliveStream:
         renewal = self._by_lease.get(lease_id)
         if renewal is None:
             header = self.headers.now()
-            if not self._requests and (ttl_s := self._renew_at_once(lease_id)) is not None:
+            if not self._requests and (ttl_s := self.forward.renew_at_once(lease_id)) is not None:
                 self._send(header, lease_id, ttl_s)
                 return
             renewal = self._by_lease[lease_id] = _LeaseRenewal(lease_id, header)
@@ -157,12 +157,6 @@ class KeepAliveStream:
         self._update()
 
     # --- renewals ------------------------------------------------------------------------------------
-
-    def _renew_at_once(self, lease_id: int) -> int | None:
-        try:
-            return self.forward.renew_at_once(lease_id)
-        except LeaseNotFoundError:
-            return 0
 
     def _forward_first(self) -> None:
         renewal = self._queued.popleft()

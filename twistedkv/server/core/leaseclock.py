@@ -9,6 +9,8 @@ renewal is safe until T + extension. After that, for example because the process
 :attr:`LeaseClock.is_certain` is false, and a quorum must confirm the leader again. etcd 3.5 renews without confirmation
 (etcd-io/etcd#20813, #20418).
 
+The former leader may still renew leases after the new one has begun, so no renewal may shorten an extended deadline.
+
 Work on all leases runs in slices. Until a new leader's pass has reached a lease, the lease's deadline is computed from
 the time at which the leader began.
 
@@ -82,7 +84,7 @@ class LeaseClock:
         self._deadlines = LeaseDeadlines()
         self._restarted_s = 0.0  # When this member began to lead, plus the extension.
         self._confirmed_s: float | None = None  # When a quorum last confirmed this member as leader.
-        self._waiting: dict[int, DeferredGroup[None]] = {}  # The waiting requests by lease ID; see when_revoked().
+        self._waiting: dict[int, DeferredGroup[None]] = {}  # The waiting requests by lease ID; see when_changed().
         self._refused = 0  # The number of revocations that have failed since the last check.
         self._refusal: BaseException | None = None
         self._scan = LoopingCall(self._check)
@@ -199,7 +201,8 @@ class LeaseClock:
         """Renew a lease.
 
         Returns:
-            The TTL, or None if the lease has expired and will be revoked soon; see :meth:`when_revoked`.
+            The TTL, or None if the caller must try again after :meth:`when_changed`: the lease has expired, or it has a
+            checkpoint, with which a new leader would give it less than its TTL.
 
         Raises:
             LeaseNotFoundError: there is no such lease, or this member does not lead.
@@ -207,19 +210,22 @@ class LeaseClock:
         lease = self.lessor.get(lease_id)
         if not self.leading:
             raise LeaseNotFoundError
-        now_s = self.now_s()
-        if self._end_s(lease) <= now_s:
+        now_s, end_s = self.now_s(), self._end_s(lease)
+        if end_s <= now_s:
             return None
+        self._deadlines.set(lease_id, max(end_s, now_s + lease.ttl_s))
         if lease.remaining_ttl_s and self.checkpoints:
-            # This happens at most once per checkpoint, not per renewal. Until it is committed, a new leader gives less
-            # time, as in etcd.
-            self._propose_checkpoints([LeaseCheckpoint(ID=lease_id, remaining_TTL=0)])
-        self._deadlines.set(lease_id, now_s + lease.ttl_s)
+            return None
         self.renewed += 1
         return lease.ttl_s
 
-    def when_revoked(self, lease_id: int) -> Deferred[None]:
-        """Fires once an existing lease is revoked, or this member stops leading. May be cancelled."""
+    def when_changed(self, lease_id: int) -> Deferred[Any]:
+        """Wait until an expired lease is revoked or this member stops leading, or clear the checkpoint of another.
+
+        Call it directly after :meth:`renew` has returned None. May be cancelled, and may fail with a KVError.
+        """
+        if self.remaining_s(lease_id) > 0:
+            return self._propose_checkpoints([LeaseCheckpoint(ID=lease_id, remaining_TTL=0)])
         return self._waiting.setdefault(lease_id, DeferredGroup()).add()
 
     def remaining_s(self, lease_id: int) -> float:
@@ -281,11 +287,10 @@ class LeaseClock:
                 for lease_id, left_s in remaining
                 if left_s > CHECKPOINT_S
             ]
-            yield self._propose_checkpoints(due) if due else None
+            yield self._propose_checkpoints(due).addErrback(self._checkpoint_failed) if due else None
 
     def _propose_checkpoints(self, checkpoints: list[LeaseCheckpoint]) -> Deferred[Any]:
-        request = InternalRaftRequest(lease_checkpoint=LeaseCheckpointRequest(checkpoints=checkpoints))
-        return self.propose(request).addErrback(self._checkpoint_failed)
+        return self.propose(InternalRaftRequest(lease_checkpoint=LeaseCheckpointRequest(checkpoints=checkpoints)))
 
     def _checkpoint_failed(self, failure: Failure) -> None:
         _log.warn("cannot checkpoint the remaining TTLs of leases: {error}", error=failure.value)

@@ -51,7 +51,7 @@ class LeaseSite:
 
     async def _renew(self, body: bytes) -> list[bytes]:
         request = LeaseKeepAliveRequest.FromString(body)
-        await self._caught_up(request.ID)
+        await self._in_time(self._primary.find(request.ID))
         renewal = Deferred.fromCoroutine(self._primary.renew(request.ID))
         ttl_s = await renewal.addTimeout(ENDED_TIMEOUT_S, self._reactor)
         return [LeaseKeepAliveResponse(ID=request.ID, TTL=ttl_s).SerializeToString()]
@@ -61,14 +61,15 @@ class LeaseSite:
         if not internal.HasField("LeaseTimeToLiveRequest"):
             raise DecodeError("the request is empty")  # etcd 3.5 closes the connection instead.
         request = internal.LeaseTimeToLiveRequest
-        await self._caught_up()
+        await self._in_time(self._primary.up_to_date())
+        await self._in_time(self._primary.find(request.ID))
         remaining = self._primary.time_to_live(request.ID)
         if request.keys:
             remaining = remaining._replace(keys=await self._keys.copy_existing(request.ID))
         return await self._slicer.run(remaining.encode_internal(self._slicer.size))
 
-    def _caught_up(self, renewed: int | None = None) -> Deferred[None]:
-        return Deferred.fromCoroutine(self._primary.up_to_date(renewed)).addTimeout(APPLY_TIMEOUT_S, self._reactor)
+    def _in_time(self, waiting: Coroutine[Any, Any, None]) -> Deferred[None]:
+        return Deferred.fromCoroutine(waiting).addTimeout(APPLY_TIMEOUT_S, self._reactor)
 
 
 async def _answer(handle: Callable[[bytes], Coroutine[Any, Any, list[bytes]]], body: bytes) -> CompleteResponse:

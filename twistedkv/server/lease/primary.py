@@ -1,10 +1,11 @@
 """The primary lessor, as etcd calls the leader's lessor: renews leases and returns their remaining TTL.
 
-A request may first have to wait for one of three conditions. The leader must be sure that it still leads; see
-:mod:`twistedkv.server.core.leaseclock`. An unknown lease may have been granted by an entry that is committed but not
-applied yet. And an expired lease must be revoked before its owner is told that it does not exist.
+A request may first have to wait for one of four conditions. The leader must be sure that it still leads; see
+:mod:`twistedkv.server.core.leaseclock`. An unknown lease may have been granted by an entry that is not applied yet, or
+by a new leader. A checkpoint of the remaining TTL must be cleared. And an expired lease must be revoked before its
+owner is told that it does not exist.
 
-A lease that exists is renewed at once, however many entries wait to be applied, so that leases do not expire on a busy
+Any other lease is renewed at once, however many entries wait to be applied, so that leases do not expire on a busy
 leader. Its revocation may be among these entries, as in etcd 3.7 with the feature gate FastLeaseKeepAlive.
 
 Source: etcd ``server/lease/lessor.go`` (Renew, Lookup), ``server/etcdserver/v3_server.go`` (LeaseRenew).
@@ -17,7 +18,7 @@ from functools import partial
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from twistedkv.errors import KVError, LeaderChangedError
+from twistedkv.errors import KVError, LeaderChangedError, LeaseNotFoundError
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.server.lease.timetolive import TimeToLive
@@ -48,12 +49,8 @@ class PrimaryLessor:
             self._ask_quorum()
 
     def renew_at_once(self, lease_id: int) -> int | None:
-        """Renew a lease if that needs no waiting; returns its TTL, or None if :meth:`renew` is needed.
-
-        Raises:
-            LeaseNotFoundError: there is no such lease.
-        """
-        return self._leases.renew(lease_id) if self._has_applied(self._needed_for(lease_id)) else None
+        """Renew a lease if that needs no waiting; returns its TTL, or None if :meth:`renew` is needed."""
+        return self._leases.renew(lease_id) if lease_id in self._applier.lessor and self._has_applied(0) else None
 
     async def renew(self, lease_id: int) -> int:
         """Renew a lease; returns its TTL.
@@ -63,42 +60,42 @@ class PrimaryLessor:
             NotPrimaryError: this member does not lead.
             KVError: the quorum does not respond.
         """
+        await self.find(lease_id)
         while True:
-            await self._until_applied(self._needed_for(lease_id))
             ttl_s = self._leases.renew(lease_id)
             if ttl_s is not None:
                 return ttl_s
-            await self._leases.when_revoked(lease_id)
+            await self._leases.when_changed(lease_id)
+            await self.until_certain()
 
     def time_to_live(self, lease_id: int) -> TimeToLive:
-        """The remaining TTL of a lease, without its keys. Call this directly after :meth:`up_to_date`.
-
-        Raises:
-            LeaseNotFoundError: there is no such lease.
-        """
+        """The remaining TTL of an existing lease, without its keys. Call this after :meth:`up_to_date`."""
         granted_s = self._applier.lessor.get(lease_id).ttl_s
         ttl_s = int(self._leases.remaining_s(lease_id))  # The TTL is rounded towards zero, as in Go.
         return TimeToLive(lease_id, ttl_s, granted_s, [])
+
+    async def find(self, lease_id: int) -> None:
+        """Wait until this member is sure that it leads, and that a lease exists. Raises the errors of :meth:`renew`."""
+        await (self.until_certain() if lease_id in self._applier.lessor else self.up_to_date())
+        if lease_id not in self._applier.lessor:
+            # An earlier confirmation does not rule out a new leader, and the owner would give up a valid lease.
+            await self._reads.until_readable()
+            await self.until_certain()
+        if lease_id not in self._applier.lessor:
+            raise LeaseNotFoundError
 
     async def until_certain(self) -> None:
         """Wait until this member is sure that it leads. Raises the same errors as :meth:`up_to_date`."""
         await self._until_applied(0)
 
-    async def up_to_date(self, renewed: int | None = None) -> None:
+    async def up_to_date(self) -> None:
         """Wait until this member is sure that it leads, and has applied everything that is committed now.
-
-        Args:
-            renewed: only wait for the entries that a renewal of this lease needs.
 
         Raises:
             NotPrimaryError: this member does not lead.
             KVError: the quorum does not respond.
         """
-        await self._until_applied(self._raft_log.durable_commit if renewed is None else self._needed_for(renewed))
-
-    def _needed_for(self, lease_id: int) -> int:
-        """The index that must be applied before a lease can be renewed, or is known not to exist."""
-        return 0 if lease_id in self._applier.lessor else self._raft_log.durable_commit
+        await self._until_applied(self._raft_log.durable_commit)
 
     async def _until_applied(self, index: int) -> None:
         while not self._has_applied(index):

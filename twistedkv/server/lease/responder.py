@@ -1,7 +1,7 @@
 """Answers batches of lease renewals and TTL queries on the leader, those of other members and its own.
 
-Answers are not in the order of the queries. One that has to wait, such as that for an expired lease, follows in a later
-batch, so that it does not delay the others.
+Answers are not in the order of the queries. One that has to wait, such as that for an expired or unknown lease, follows
+in a later batch, so that it does not delay the others.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class LeaseResponder:
         if renewals := [query for query in queries if query.renew]:
             self._run(self._renew_all(renewals, reply), renewals, reply)
         if others := [query for query in queries if not query.renew]:
-            self._run(self._describe_all(others), others, reply)
+            self._run(self._describe_all(others, reply), others, reply)
 
     def _run(self, work: Coroutine[Any, Any, list[LeaseAnswer]], queries: Sequence[LeaseQuery], reply: Reply) -> None:
         """Reply with the result of ``work``. If it fails or takes too long, tell the sender to repeat ``queries``."""
@@ -78,32 +78,35 @@ class LeaseResponder:
         await self.primary.until_certain()
         answers: list[LeaseAnswer] = []
         for query in queries:
-            try:
-                ttl_s = self.primary.renew_at_once(query.ID)
-            except LeaseNotFoundError:
-                answers.append(_not_found(query))
-                continue
+            ttl_s = self.primary.renew_at_once(query.ID)
             if ttl_s is None:
-                self._run(self._renew_later(query), [query], reply)
+                self._run(self._answer_later(query), [query], reply)
             else:
                 answers.append(_renewed(query, ttl_s))
         return answers
 
-    async def _renew_later(self, query: LeaseQuery) -> list[LeaseAnswer]:
-        try:
-            return [_renewed(query, await self.primary.renew(query.ID))]
-        except LeaseNotFoundError:
-            return [_not_found(query)]
-
-    async def _describe_all(self, queries: Sequence[LeaseQuery]) -> list[LeaseAnswer]:
+    async def _describe_all(self, queries: Sequence[LeaseQuery], reply: Reply) -> list[LeaseAnswer]:
+        """Like :meth:`_renew_all`, for TTL queries."""
         await self.primary.up_to_date()
-        return [self._describe(query) for query in queries]
+        answers: list[LeaseAnswer] = []
+        for query in queries:
+            if query.ID in self.applier.lessor:
+                answers.append(self._describe(query))
+            else:
+                self._run(self._answer_later(query), [query], reply)
+        return answers
+
+    async def _answer_later(self, query: LeaseQuery) -> list[LeaseAnswer]:
+        try:
+            if query.renew:
+                return [_renewed(query, await self.primary.renew(query.ID))]
+            await self.primary.find(query.ID)
+            return [self._describe(query)]
+        except LeaseNotFoundError:
+            return [LeaseAnswer(request_id=query.request_id, status=LeaseAnswer.NOT_FOUND)]
 
     def _describe(self, query: LeaseQuery) -> LeaseAnswer:
-        try:
-            found = self.primary.time_to_live(query.ID)
-        except LeaseNotFoundError:
-            return _not_found(query)
+        found = self.primary.time_to_live(query.ID)
         return LeaseAnswer(
             request_id=query.request_id,
             status=LeaseAnswer.FOUND,
@@ -115,7 +118,3 @@ class LeaseResponder:
 
 def _renewed(query: LeaseQuery, ttl_s: int) -> LeaseAnswer:
     return LeaseAnswer(request_id=query.request_id, status=LeaseAnswer.FOUND, TTL=ttl_s)
-
-
-def _not_found(query: LeaseQuery) -> LeaseAnswer:
-    return LeaseAnswer(request_id=query.request_id, status=LeaseAnswer.NOT_FOUND)

@@ -114,8 +114,9 @@ class LeaseClockTests(SynchronousTestCase):
             self.leases.lead()
             if 7 not in self.lessor:
                 self.lessor.grant(7, 5)
-            self.leases.when_revoked(7).addCallback(lambda _: told.append("stays"))
-            cancelled = self.leases.when_revoked(7)
+            self.now_s += 6
+            self.leases.when_changed(7).addCallback(lambda _: told.append("stays"))
+            cancelled = self.leases.when_changed(7)
             cancelled.cancel()
             self.failureResultOf(cancelled, CancelledError)
             end()
@@ -149,8 +150,8 @@ class LeaseClockTests(SynchronousTestCase):
         self.pass_s(5)
         told: list[str] = []
         self.assertIsNone(self.leases.renew(7))
-        self.leases.when_revoked(7).addCallback(lambda _: told.append("first"))
-        self.leases.when_revoked(7).addCallback(lambda _: told.append("second"))
+        self.leases.when_changed(7).addCallback(lambda _: told.append("first"))
+        self.leases.when_changed(7).addCallback(lambda _: told.append("second"))
         self.pass_s(1)
         self.assertEqual(told, [])
         self.lessor.revoke(7)
@@ -193,7 +194,7 @@ class LeaseClockTests(SynchronousTestCase):
         self.lessor.grant(7, 5)
         self.pass_s(5)
         told: list[str] = []
-        self.leases.when_revoked(7).addCallback(lambda _: told.append("ask again"))
+        self.leases.when_changed(7).addCallback(lambda _: told.append("ask again"))
         self.leases.follow()
         self.assertEqual(told, ["ask again"])
         self.pass_s(20)
@@ -210,6 +211,16 @@ class LeaseClockTests(SynchronousTestCase):
         self.assertEqual(self.revoked(), [])
         self.pass_s(0.6)
         self.assertEqual(self.revoked(), [7])
+
+    def test_a_renewal_does_not_shorten_the_extension(self) -> None:
+        """The former leader may acknowledge a renewal later than this one."""
+        self.lessor.grant(7, 5)
+        self.leases.follow()
+        self.leases.lead()
+        self.now_s += 0.25
+        self.assertEqual((self.leases.renew(7), self.leases.remaining_s(7)), (5, 5.75))
+        self.now_s += 1.0
+        self.assertEqual((self.leases.renew(7), self.leases.remaining_s(7)), (5, 5.0))
 
     def test_a_checkpoint_is_where_a_new_leader_goes_on(self) -> None:
         """A new leader starts from the checkpointed TTL, if there is one."""
@@ -246,12 +257,15 @@ class LeaseClockTests(SynchronousTestCase):
         (checkpoint,) = request.lease_checkpoint.checkpoints
         self.assertEqual((checkpoint.ID, checkpoint.remaining_TTL), (1, 600))
         self.lessor.checkpoint(1, 600)
-        self.leases.renew(1)
+        self.assertIsNone(self.leases.renew(1))
+        cleared = self.leases.when_changed(1)
         (checkpoint,) = self.proposed[-1].lease_checkpoint.checkpoints
         self.assertEqual((checkpoint.ID, checkpoint.remaining_TTL), (1, 0))
+        self.assertNoResult(cleared)
         self.lessor.checkpoint(1, 0)
-        self.leases.renew(1)
-        self.assertEqual(len(self.proposed), 2)
+        self.answers[-1].callback(b"")
+        self.successResultOf(cleared)
+        self.assertEqual((self.leases.renew(1), len(self.proposed)), (900, 2))
 
     def test_no_lease_is_a_timer(self) -> None:
         """Leases need no timers, and nothing is proposed while none has expired."""
@@ -278,9 +292,9 @@ class LeaseClockTests(SynchronousTestCase):
         self.assertEqual((round(self.leases.remaining_s(10), 2), self.leases.renew(9)), (5.99, 5))
         self.lessor.revoke(8)
         self.pass_s(5.9, 0.01)
-        self.assertEqual(self.revoked(), [9])
+        self.assertEqual(self.revoked(), [])
         self.pass_s(1, 0.01)
-        self.assertEqual(self.revoked(), [9, 1, 2, 3, 4, 5, 6, 7, 10])
+        self.assertEqual(self.revoked(), [1, 2, 3, 4, 5, 6, 7, 9, 10])
 
     def test_work_ends_with_the_leadership(self) -> None:
         """A member that stops leading in the middle of restarting or expiring leases revokes no more."""

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 
 from tests.support.members.membercase import PlayedCase, started
 from tests.unit.server.lease.stalling import stall_applying
-from twistedkv.errors import LeaderChangedError, LeaseNotFoundError, RequestTimeoutError
+from twistedkv.errors import KVError, LeaderChangedError, LeaseNotFoundError, RequestTimeoutError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest, PutRequest
 from twistedkv.raft.messages import MessageType
@@ -222,6 +222,27 @@ class EndedTests(PrimaryTestCase):
         self.clock.advance(0.5)
         self.respond()
         self.assertNotIn(7, self.applier.lessor)
+
+
+class CheckpointTests(PlayedCase):
+    """A lease of 900 s, of which a new leader would give it 400."""
+
+    def setUp(self) -> None:
+        self.play(started(ME), started(B), **{"experimental-enable-lease-checkpoint": "true"})
+        self.applier.lessor.grant(7, 900)
+        self.applier.lessor.checkpoint(7, 400)
+        self.member.requests.leases.confirm(self.clock.seconds())
+        self.peers.silent = True
+        self.renewal = Deferred.fromCoroutine(self.member.leases.primary.renew(7))
+
+    def test_a_renewal_waits_until_the_checkpoint_is_cleared(self) -> None:
+        self.assertNoResult(self.renewal)
+        self.respond()
+        self.assertEqual((self.successResultOf(self.renewal), self.applier.lessor.get(7).initial_s), (900, 900))
+
+    def test_a_leader_without_a_quorum_promises_nothing(self) -> None:
+        self.time_out()
+        self.failureResultOf(self.renewal, KVError)
 
 
 class SoleVoterTests(PrimaryTestCase):

@@ -41,14 +41,14 @@ class LeaseResponderTests(PlayedCase):
     def test_renewals_are_answered_together(self):
         self.clock.advance(2)
         self.ask(renew=(7, 9, 8))
-        self.assertEqual(self.results(), [[(7, FOUND, 5), (9, NOT_FOUND, 0), (8, FOUND, 60)]])
+        self.assertEqual(self.results(), [[(7, FOUND, 5), (8, FOUND, 60)], [(9, NOT_FOUND, 0)]])
         self.assertEqual(self.member.requests.leases.remaining_s(7), 5)
 
     def test_a_ttl_query_renews_nothing_and_gets_the_applied_index(self):
         self.clock.advance(2.5)
         self.ask(describe=(7, 9))
         found = LeaseAnswer(request_id=107, status=FOUND, TTL=2, grantedTTL=5, applied_index=self.node.commit)
-        self.assertEqual(self.batches(), [[found, LeaseAnswer(request_id=109, status=NOT_FOUND)]])
+        self.assertEqual(self.batches(), [[found], [LeaseAnswer(request_id=109, status=NOT_FOUND)]])
         self.assertEqual(self.member.requests.leases.renewed, 0)
 
     def test_an_expired_lease_delays_no_other(self):
@@ -81,6 +81,16 @@ class LeaseResponderTests(PlayedCase):
         self.assertEqual(self.results(), [[(7, RETRY, 0), (8, RETRY, 0)]])
         self.respond()
         self.assertEqual((self.results(), self.member.requests.leases.renewed), ([], 0))
+
+    def test_a_lease_is_only_unknown_after_a_new_confirmation(self):
+        """A new leader may have granted it since the last one."""
+        self.member.requests.leases.confirm(self.clock.seconds())
+        self.peers.silent = True
+        self.ask(renew=(7, 9), describe=(9,))
+        self.assertEqual(self.results(), [[(7, FOUND, 5)]])
+        self.lead_by(B)
+        self.respond()
+        self.assertEqual(self.results(), [[(9, RETRY, 0)], [(109, RETRY, 0)]])
 
     def test_a_follower_refuses_all_queries(self):
         """It does not say that a lease does not exist, because the client would give up its lock."""
