@@ -32,6 +32,18 @@ _BUSY_KEY = {
     "compares": False,
     "has_extensions": True,
 }
+_FIREWALLS = {
+    **_PLAIN,
+    "faults": ("isolate",),
+    "fault_pause_s": 1.0,
+    "quality": PERFECT,
+    "size": 3,
+    "clients": 1,
+    "watchers": 0,
+    "owners": 40,
+    **dict.fromkeys(("reconfigures", "deadly_votes"), False),
+    **dict.fromkeys(("pre_vote", "has_extensions", "has_firewalls"), True),
+}
 
 
 class ManySeedsTests(SeedsCase):
@@ -61,6 +73,10 @@ class ManySeedsTests(SeedsCase):
     def test_wrong_clocks(self) -> None:
         """Clocks that are wrong most of the time shut nobody out."""
         self.simulate(range(2, 2 + scaled(20)), **WRONG_CLOCKS)
+
+    def test_leases_behind_firewalls(self) -> None:
+        """No lease ends early, although an old and a new leader both answer for a while."""
+        self.simulate(range(20), **_FIREWALLS)
 
     def test_leases_on_slow_disks(self) -> None:
         """A lease can be renewed as soon as its grant is acknowledged, even if the leader has the slowest disk."""
@@ -175,6 +191,13 @@ class SabotageTests(SeedsCase):
         with sabotage.LACKING["no-repeat-of-expiries"]():
             text = self.caught(Parts(), faults=("isolate", "pause"), **plan, **more)
         self.assertIn("before its time", text.splitlines()[-1])
+
+    def test_leases_of_a_leader_behind_a_firewall(self) -> None:
+        """It renews leases after its successor has, and does not know those that its successor has granted."""
+        for safeguard in ("extension-after-renewals", "read-for-unknown-leases"):
+            with sabotage.LACKING[safeguard]():
+                text = self.caught(Parts(), **_FIREWALLS)
+            self.assertIn("before its time", text.splitlines()[-1])
 
     def test_retention_by_dates(self) -> None:
         """If backups are ordered by their dates, a wrong clock deletes what could be restored."""

@@ -29,6 +29,8 @@ PLAN = {
     "hosts": 4,
     "has_low_limits": False,
     "has_extensions": True,
+    "has_firewalls": True,
+    "pre_vote": True,
     "snapshot_count": 100_000,
     "catch_up_entries": 5_000,
     "value_cache_bytes": 1 << 30,

@@ -64,6 +64,7 @@ class SimulationPlan:
     quotas: bool = False  # with tenants; the limits of users only apply together with users
     hosts: int = 1  # from which root's clients come; without users, each is a client that takes turns
     has_extensions: bool = True  # otherwise, members treat their leader like one of etcd
+    has_firewalls: bool = False  # a partition closes connections and refuses new ones; otherwise it is silent
     has_low_limits: bool = True  # otherwise, Raft's windows and the slices of work have their real sizes
 
     @property
@@ -115,5 +116,9 @@ class SimulationPlan:
         )
         later = Random(plan.chaos_s)  # more throws of the same dice would change the runs that tests name
         return replace(
-            plan, quotas=later.random() < 0.35, hosts=later.choice([1, 4]), has_extensions=later.random() < 0.75
+            plan,
+            quotas=later.random() < 0.35,
+            hosts=later.choice([1, 4]),
+            has_extensions=later.random() < 0.75,
+            has_firewalls=later.random() < 0.5,
         )

@@ -43,6 +43,7 @@ from twistedkv.server.core.proposals import ProposalQueue
 from twistedkv.server.core.readmemory import MemoryAccount
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.watchdog import Watchdog
+from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.membership.address import PeerAddress
 from twistedkv.server.snapshot import load
 from twistedkv.server.watch.hub import WatchHub
@@ -254,6 +255,22 @@ def _enqueue_as_repeatable(proposals: ProposalQueue, request_id: int, data: byte
         proposals.waiters.add(request_id, proposals.waiters.take(request_id), proposals.clock.seconds(), data)
 
 
+_renew_lease = LeaseClock.renew
+
+
+def _renew_and_shorten(leases: LeaseClock, lease_id: int) -> int | None:
+    """Ends the extension of a new leader with the first renewal, as etcd does."""
+    ttl_s = _renew_lease(leases, lease_id)
+    if ttl_s is not None:
+        leases._deadlines.set(lease_id, leases.now_s() + ttl_s)
+    return ttl_s
+
+
+async def _find_without_a_read(primary: PrimaryLessor, lease_id: int) -> None:
+    await primary.up_to_date()
+    primary._applier.lessor.get(lease_id)
+
+
 def _nothing(*_: object) -> None:
     """Takes the place of a safeguard."""
 
@@ -282,6 +299,8 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "commit-before-repeating": [(ProposalQueue, "leader_began", _repeat_at_the_election)],
         "no-repeat-after-snapshots": [(ProposalQueue, "restored", ProposalQueue.term_began)],
         "no-repeat-of-expiries": [(ProposalQueue, "_enqueue", _enqueue_as_repeatable)],
+        "extension-after-renewals": [(LeaseClock, "renew", _renew_and_shorten)],
+        "read-for-unknown-leases": [(PrimaryLessor, "find", _find_without_a_read)],
         "limit-of-reads": [(MemoryAccount, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],
         "limit-of-v2-events": [(V2History, "_trim", _nothing)],

@@ -91,7 +91,9 @@ class World:
         self.history = OperationHistory(self.truth)
         self.tenures = Tenures(self.truth)
         self.unanswered: dict[object, str] = {}  # the requests to the HTTP API whose connections are open
-        self.network = SimulatedNetwork(self.clock, self.random, self, self.plan.has_extensions)
+        self.network = SimulatedNetwork(
+            self.clock, self.random, self, self.plan.has_extensions, self.plan.has_firewalls
+        )
         self.bucket: dict[str, bytes] = {}  # the backups
         self.backups = BackupRecords()
         self.cluster = SimulatedCluster(self, directory)

@@ -32,6 +32,11 @@ class Candidate:
                 last, last_term = log.last_index, log.last_term
                 state.send(Message(self._request, voter, term=term, log_term=last_term, index=last, context=context))
 
+    def outranks(self, request: Message) -> bool:
+        """Whether this node has a more recent log than the sender of a vote request, or an equal one and a lower ID."""
+        state, log = self._state, self._state.log
+        return (log.last_term, log.last_index, -state.config.id) > (request.log_term, request.index, -request.sender)
+
     def count(self, message: Message) -> VoteResult:
         """Count a vote and return the result so far. Ignores other messages and repeated votes."""
         # A granted pre-vote has the term it was requested for, so an answer to an earlier request is recognised.

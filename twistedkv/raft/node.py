@@ -77,6 +77,7 @@ class RaftNode(RaftState):
         self._election_elapsed = 0  # The ticks since the last message from a leader, or the last vote for a candidate.
         self._election_timeout = 0
         self._leaderless_ticks = 0  # The ticks since a leader was last known, or since this node last campaigned.
+        self._failover_ticks = 0  # The ticks that are left of the election timeout after report_refused().
         self._taken: Ready | None = None  # The last Ready, until advance().
         self._delayed_snapshot: Message | None = None  # A snapshot message that must wait for advance().
         # The hard state as last reported to the driver.
@@ -121,6 +122,16 @@ class RaftNode(RaftState):
         return first <= log.last_index and _any_changes(log.slice(first, log.last_index))
 
     @property
+    def is_failing_over(self) -> bool:
+        """Whether this node has forgotten its leader within the last election timeout, and knows no other yet."""
+        return self._failover_ticks > 0 and self.leader == NO_MEMBER
+
+    @property
+    def _early_pre_candidate(self) -> Candidate | None:
+        """This node's pre-vote during a failover, which voters ignore until they have forgotten the leader, too."""
+        return self._as_candidate if self.role is Role.PRE_CANDIDATE and self.is_failing_over else None
+
+    @property
     def _is_promotable(self) -> bool:
         return self.config.id in self.configuration.all_voters and self.log.snapshot is None
 
@@ -128,6 +139,7 @@ class RaftNode(RaftState):
 
     def tick(self) -> None:
         """Advance the time by one tick."""
+        self._failover_ticks = max(self._failover_ticks - 1, 0)
         if self._as_leader is not None:
             if not self._as_leader.tick():
                 self._become_follower(self.term, NO_MEMBER)
@@ -135,6 +147,8 @@ class RaftNode(RaftState):
         self._election_elapsed += 1
         self._leaderless_ticks = self._leaderless_ticks + 1 if self.leader == NO_MEMBER else 0
         if self._election_elapsed < self._election_timeout:
+            if (candidate := self._early_pre_candidate) is not None:
+                candidate.request_votes()
             return
         if self._is_promotable and not self._defers_to_others():
             self._election_elapsed = self._leaderless_ticks = 0
@@ -240,6 +254,20 @@ class RaftNode(RaftState):
         """Report that a message to ``member`` was lost."""
         if self._as_leader is not None:
             self._as_leader.report_unreachable(member)
+
+    def report_refused(self, member: int) -> None:
+        """Report that ``member`` has closed its connections and refuses new ones, so its process has probably ended.
+
+        If it is the leader, this node forgets it and begins a pre-vote. That succeeds only if a quorum has done so.
+        """
+        if member != self.leader or self.role is not Role.FOLLOWER:
+            return
+        if not (self.config.pre_vote and self.config.check_quorum):
+            return  # Without these two options, one broken link would depose the leader.
+        self.leader = NO_MEMBER
+        self._failover_ticks = self.config.election_ticks
+        if self.stuck is StuckReason.NO:
+            self.campaign()
 
     def report_snapshot(self, member: int, *, failed: bool) -> None:
         """Report whether the snapshot for ``member`` was delivered."""
@@ -425,6 +453,13 @@ class RaftNode(RaftState):
 
     def _on_vote_request(self, message: Message) -> None:
         pre = message.type is MessageType.PRE_VOTE
+        if pre and message.term > self.term and (candidate := self._early_pre_candidate) is not None:
+            # All voters have begun at about the same time. If they granted each other's pre-votes, they would split the
+            # vote.
+            if candidate.outranks(message):
+                candidate.request_votes()  # The sender may have ignored the last request, but would grant it now.
+                return
+            self._become_follower(self.term, NO_MEMBER)
         response = RESPONSE_TO[message.type]
         free = (
             self.vote == message.sender  # Raft §5.2: one vote per term

@@ -84,7 +84,7 @@ class Member:
 
     @property
     def has_usable_leader(self) -> bool:
-        """Whether a leader is known, and this member keeps up with it, so that its watches miss no changes.
+        """Whether a leader is known or expected, and this member keeps up with it, so that its watches miss no changes.
 
         A leader that is stuck only remains the leader while no other member could serve its clients better.
         """
@@ -92,11 +92,11 @@ class Member:
 
     @property
     def can_renew_leases(self) -> bool:
-        """Whether a leader is known, and no other process may have taken over the WAL.
+        """Whether a leader is known or expected, and no other process may have taken over the WAL.
 
-        Renewals do not need the disk.
+        Renewals do not need the disk. A leader is expected during a fast failover, so that requests wait for it.
         """
-        return self.leader != 0 and not self.wal.writer.unavailable
+        return (self.leader != 0 or self.wal.node.is_failing_over) and not self.wal.writer.unavailable
 
     @property
     def is_leader(self) -> bool:

@@ -55,7 +55,7 @@ class Promises:
         """
         until_s = self._until_s.get(lease_id, 0.0)
         if now_s < until_s:
-            raise Violation(f"lease {lease_id:x} has ended {until_s - now_s:.3f} s before its time")
+            raise Violation(f"lease {lease_id:x} ends {until_s - now_s:.3f} s before its time")
 
 
 class Owner(Actor):
@@ -77,6 +77,8 @@ class Owner(Actor):
         if random.random() < 0.5:  # otherwise, the leader may not have applied the grant at the first renewal
             await self._ask(PUT, PutRequest(key=self._key, value=b"%x" % lease.ID, lease=lease.ID))
         for _ in range(random.randrange(5)):
+            if random.random() < 0.5:
+                self.disconnect()  # so that an old and a new leader may both renew the lease
             if self.world.over or not await self._renew(lease.ID):
                 return
             await self.sleep(random.expovariate(3 / lease.TTL))
@@ -90,9 +92,18 @@ class Owner(Actor):
         response = await self._ask(LEASE_KEEP_ALIVE, LeaseKeepAliveRequest(ID=lease_id))
         if response.TTL > 0:
             self._promises.promise(lease_id, asked_s + response.TTL)
+            self._check_deadline(lease_id)
         else:
             self._promises.check_over(lease_id, self.world.clock.seconds())
         return response.TTL > 0
+
+    def _check_deadline(self, lease_id: int) -> None:
+        """The latest leader must keep the promise, whether or not the owner goes on to rely on it."""
+        leaders = [machine.member for machine in self.world.machines.values() if machine.leads]
+        for member in leaders:
+            leases = member.requests.leases
+            if member.wal.node.term == max(self.world.checks.leaders) and leases.leading and lease_id in leases.lessor:
+                self._promises.check_over(lease_id, self.world.clock.seconds() + leases.remaining_s(lease_id) + 1e-6)
 
     async def _ask(self, method: Method, request: Any) -> Any:
         return await self.ask(method, request, self.random.choice([1.0, 4.0]))

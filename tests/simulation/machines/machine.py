@@ -111,6 +111,8 @@ class Machine:
             self.world.note("kill", self.member_id, power_cut)
             self.graveyard.append(process)
             process.end()
+            if not power_cut:
+                self.world.network.close_connections(self.member_id)
             self.database.crash(self.world.random, power_cut)
 
     def retire(self) -> None:

@@ -62,9 +62,12 @@ class SimulatedNetwork:
         random: the source of randomness.
         observer: notified of all messages.
         has_extensions: whether members announce their extensions of etcd's protocol.
+        has_firewalls: whether a member that is cut off seems to refuse connections.
     """
 
-    def __init__(self, clock: SimulatedClock, random: Random, observer: Observer, has_extensions: bool) -> None:
+    def __init__(
+        self, clock: SimulatedClock, random: Random, observer: Observer, has_extensions: bool, has_firewalls: bool
+    ) -> None:
         self.clock = clock
         self.random = random
         self.observer = observer
@@ -72,6 +75,7 @@ class SimulatedNetwork:
         self.damaged_snapshot_taken = observer.damaged_snapshot_taken
         self.quality = PERFECT
         self.has_extensions = has_extensions
+        self._has_firewalls = has_firewalls
         self._ports: dict[int, SimulatedTransport] = {}  # of running processes
         self._cut: dict[tuple[int, int], float] = {}  # interrupted directions, and since when
         self._open_since_s: dict[tuple[int, int], float] = {}  # last repair of each connection; smaller id first
@@ -92,6 +96,8 @@ class SimulatedNetwork:
 
     def cut(self, source: int, target: int) -> None:
         """Lose all messages from ``source`` to ``target``."""
+        if self._has_firewalls and not self.is_cut(source, target):
+            self._refuse(source, target)
         self._cut.setdefault((source, target), self.clock.seconds())
 
     def heal(self) -> None:
@@ -140,6 +146,19 @@ class SimulatedNetwork:
                     delivery.lost()
         for delivery in list(port.deliveries):
             delivery.sender_died()
+
+    def close_connections(self, member: int) -> None:
+        """Act as the kernel of a machine whose process has ended."""
+        for other in self._ports:
+            if not self.is_cut(member, other):
+                self._refuse(member, other)
+
+    def _refuse(self, source: int, target: int) -> None:
+        """Close a connection after its last message. The target connects again, and is refused."""
+        port, now_s = self._ports.get(target), self.clock.seconds()
+        if port is not None and source != target:
+            closed_in_s = max(self.delay_s(), self._free_s.get((source, target), 0.0) - now_s)
+            port.time.from_outside(closed_in_s + self.delay_s() + self.delay_s(), port.refused, source)
 
     def port_of(self, member: int) -> SimulatedTransport | None:
         """The transport of a member; None if its process does not run."""
@@ -273,7 +292,13 @@ class SimulatedTransport:
         """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
         extended = self._network.has_extensions
         return PeerVersion(
-            3, 5, is_ours=True, batches_leases=extended, has_fast_reads=extended, has_bound_proposals=extended
+            3,
+            5,
+            is_ours=True,
+            batches_leases=extended,
+            has_fast_reads=extended,
+            has_bound_proposals=extended,
+            has_fast_failover=extended,
         )
 
     def send(self, messages: Sequence[Message]) -> None:
@@ -303,6 +328,12 @@ class SimulatedTransport:
         """Report a lost message to the sender."""
         if not self.over:
             self.receiver.unreachable(member_id)
+
+    def refused(self, member_id: int) -> None:
+        """Report a refused connection."""
+        if not self.over and member_id in self._peers:
+            self._network.note("connection refused", self.me, f"{member_id & 0xFFFF:x}")
+            self.receiver.refused(member_id)
 
     def arrived(self, batch: Sequence[bytes]) -> None:
         """Deliver messages to this member."""

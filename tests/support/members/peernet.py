@@ -62,6 +62,7 @@ class FakeReceiver:
     def __init__(self) -> None:
         self.messages: list[Message] = []
         self.lost: list[int] = []
+        self.refusals: list[int] = []
         self.snapshots: list[tuple[int, bool]] = []
         self.sinks: list[SnapshotSink] = []
         self.checksums: list[int | None] = []
@@ -85,6 +86,9 @@ class FakeReceiver:
 
     def unreachable(self, member_id: int) -> None:
         self.lost.append(member_id)
+
+    def refused(self, member_id: int) -> None:
+        self.refusals.append(member_id)
 
     def snapshot_sent(self, member_id: int, ok: bool) -> None:
         self.snapshots.append((member_id, ok))
@@ -241,12 +245,12 @@ class Network:
             _, port, factory, *_ = self.reactor.tcpClients[self._seen]
             self._seen += 1
             self.dials.append(port)
-            if port in self.cut or port not in servers:
-                factory.clientConnectionFailed(None, Failure(ConnectionRefusedError()))
-                continue
             address = IPv4Address("TCP", "127.0.0.1", port)
-            client, server = factory.buildProtocol(address), servers[port].buildProtocol(address)
-            self.wires.append(Wire(self.reactor, client, server))
+            server = servers[port].buildProtocol(address) if port in servers and port not in self.cut else None
+            if server is None:  # also if the member has stopped
+                factory.clientConnectionFailed(None, Failure(ConnectionRefusedError()))
+            else:
+                self.wires.append(Wire(self.reactor, factory.buildProtocol(address), server))
 
     def partition(self, port: int) -> None:
         """Refuse new connections to this port. Existing ones remain."""

@@ -115,6 +115,9 @@ class Follower:
         self.unreachable_members.append(member_id)
         self.node.report_unreachable(member_id)
 
+    def refused(self, member_id: int) -> None:
+        """Ignored, as by etcd."""
+
     def snapshot_sent(self, member_id: int, ok: bool) -> None:
         self.node.report_snapshot(member_id, failed=not ok)
 

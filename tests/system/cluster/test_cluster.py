@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import partial
 
 from tests.support.clients.etcdctl import environment_for
 from tests.support.clients.programs import TWISTEDKVCTL, run
+from tests.support.clients.v3 import GrpcioClient
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.clustercase import SHORT_LOG, ClusterCase
 from tests.support.servers.processes import ServerFailed, ServerProcess, TwistedkvProcess
@@ -24,6 +26,16 @@ REMOVED = "the member has been permanently removed from the cluster; to add it a
 
 
 class LossTests(ClusterCase):
+    def test_a_killed_leader_is_replaced_before_the_election_timeout(self) -> None:
+        cluster = self.cluster = self.cluster_of(*[TwistedkvProcess] * 3, options=("--election-timeout=6000",))
+        cluster.start()
+        leader = cluster.leader()
+        others = [member for member in cluster.members if member is not leader]
+        cluster.ctl("put", "k", "v", members=others)
+        leader.kill9()
+        with closing(GrpcioClient(others[0])) as client:
+            self.assertEqual(client.call(pb.PutRequest(key=b"k"), timeout_s=5.0).code, 0)
+
     def test_quorum_is_lost_and_everybody_stops(self) -> None:
         """Without a quorum, writes fail and serializable reads work. After all members were stopped or killed, all data
         is back."""

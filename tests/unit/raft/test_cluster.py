@@ -189,8 +189,8 @@ class Cluster:
         node = server.node
         match random.choices(
             ["deliver", "lose", "repeat", "tick", "begin", "go on", "finish", "propose", "read", "kill", "compact",
-             "cut", "change", "transfer", "campaign", "send deferred", "clients"],
-            [300, 6, 8, 60, 150, 40, 150, 40, 20, 0.8, 5, 1, 2, 1, 0.5, 30, 10],
+             "cut", "change", "transfer", "campaign", "send deferred", "clients", "refused"],
+            [300, 6, 8, 60, 150, 40, 150, 40, 20, 0.8, 5, 1, 2, 1, 0.5, 30, 10, 1],
         )[0]:  # fmt: skip
             case "deliver" if self.network:
                 self.deliver(self.network.pop(random.randrange(min(len(self.network), 6))))
@@ -212,6 +212,9 @@ class Cluster:
                 server.compact()
             case "cut":
                 self.cut = set(random.sample(sorted(self.servers), random.randrange(3)))
+            case "refused":
+                for each in random.sample(list(self.servers.values()), random.randint(1, 5)):
+                    each.node.report_refused(node.leader or server.number)
             case "campaign":
                 node.campaign()
             case "send deferred":

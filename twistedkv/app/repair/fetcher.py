@@ -165,6 +165,9 @@ class StateFetcher:
     def unreachable(self, member_id: int) -> None:
         self._node.report_unreachable(member_id)
 
+    def refused(self, member_id: int) -> None:
+        """Do nothing: a member under repair forgets its leader only after the election timeout."""
+
     def snapshot_sent(self, member_id: int, ok: bool) -> None:
         """Do nothing: a fetcher sends no snapshots."""
 

@@ -27,6 +27,8 @@ from twistedkv.protocols.tls.layer import ClientContext, open_connection
 from twistedkv.scheduling.reactor import Reactor
 
 DIAL_TIMEOUT_S: Final = 5.0
+# Twisted reports a refusal only after this time for each address of a host name. Its 0.3 s would delay a failover.
+ATTEMPT_DELAY_S: Final = 0.02
 ANSWER_TIMEOUT_S: Final = 5.0  # The timeout of requests that a member can answer at once.
 MAX_ANSWER_BYTES: Final = 256 << 20  # The longest answer is the list of a lease's keys.
 
@@ -316,7 +318,7 @@ class PeerDialer:
         if url.secure and self._context is None:
             raise ValueError(f"no certificate authority to verify {url} by")
         wrap = self._context.wrap_for(url.host) if self._context is not None and url.secure else None
-        endpoint = tcp_endpoint(self.reactor, url.host, url.port, DIAL_TIMEOUT_S)
+        endpoint = tcp_endpoint(self.reactor, url.host, url.port, DIAL_TIMEOUT_S, ATTEMPT_DELAY_S)
         if url.secure:
             endpoint = _RecordingEndpoint(endpoint, self.secured)
         await open_connection(client, self.reactor, endpoint, wrap, DIAL_TIMEOUT_S, self.secured.discard)

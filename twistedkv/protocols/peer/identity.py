@@ -36,7 +36,8 @@ EXTENSIONS_FIELD: Final = "X-Twistedkv-Extensions"
 LEASE_BATCHES: Final = "lease-batches"  # See twistedkv.server.lease.
 FAST_READS: Final = "fast-reads"  # See twistedkv.server.core.reads and RaftNode.read_index().
 BOUND_PROPOSALS: Final = "bound-proposals"  # See twistedkv.server.core.lostproposals.
-OWN_EXTENSIONS: Final = f"{LEASE_BATCHES}, {FAST_READS}, {BOUND_PROPOSALS}"
+FAST_FAILOVER: Final = "fast-failover"  # See RaftNode.report_refused().
+OWN_EXTENSIONS: Final = f"{LEASE_BATCHES}, {FAST_READS}, {BOUND_PROPOSALS}, {FAST_FAILOVER}"
 INCOMPATIBLE: Final = "incompatible version"
 CLUSTER_ID_MISMATCH: Final = "cluster ID mismatch"
 HOW_TO_JOIN: Final = (  # This advice is for a member that has bootstrapped its own cluster by mistake.
@@ -150,6 +151,7 @@ def sender_version(fields: Mapping[str, str]) -> PeerVersion:
         batches_leases=LEASE_BATCHES in extensions,
         has_fast_reads=FAST_READS in extensions,
         has_bound_proposals=BOUND_PROPOSALS in extensions,
+        has_fast_failover=FAST_FAILOVER in extensions,
     )
 
 

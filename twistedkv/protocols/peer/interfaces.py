@@ -25,6 +25,7 @@ class PeerVersion(NamedTuple):
     batches_leases: bool = False  # Whether it says that it answers messages of the type LEASE_QUERIES.
     has_fast_reads: bool = False  # Whether it says that requests for a read index may overlap and have a term.
     has_bound_proposals: bool = False  # Whether it says that it accepts messages of the type BOUND_PROPOSE.
+    has_fast_failover: bool = False  # Whether it says that its leases are safe if an election precedes the timeout.
 
 
 class PeerReply(NamedTuple):

@@ -45,7 +45,7 @@ class PeerLink:
         self._writers: dict[StreamKind, StreamWriter] = {}
         self._version: PeerVersion | None = None
         self._readers = tuple(
-            StreamReader(context, member_id, kind, picker, self._streams_changed) for kind in StreamKind
+            StreamReader(context, member_id, kind, picker, self._streams_changed, self._refused) for kind in StreamKind
         )
         self._pipeline = Pipeline(context, member_id, picker, self._mark_active)
         self.snapshots: set[SnapshotConnection] = set()  # The snapshots that are being sent.
@@ -57,7 +57,11 @@ class PeerLink:
     @property
     def version(self) -> PeerVersion | None:
         """The peer's version; ``None`` while no stream is open, because the peer may be upgraded meanwhile."""
-        return self._version if self._writers or any(reader.active for reader in self._readers) else None
+        return self._version if self._has_streams else None
+
+    @property
+    def _has_streams(self) -> bool:
+        return bool(self._writers) or any(reader.active for reader in self._readers)
 
     @property
     def is_dialled(self) -> bool:
@@ -173,6 +177,10 @@ class PeerLink:
         self._writers.pop(kind, None)
         _log.info("lost the {kind} stream to {member:x}", kind=kind.value, member=self._member_id)
         self._context.receiver.unreachable(self._member_id)  # Messages in transit may be lost.
+
+    def _refused(self) -> None:
+        if not self._has_streams:  # Otherwise the peer is running, and only one direction or one URL is blocked.
+            self._context.receiver.refused(self._member_id)
 
     def _snapshot_done(self, result: PeerReply | Failure, connection: SnapshotConnection) -> None:
         if connection not in self.snapshots:

@@ -43,6 +43,9 @@ class PeerReceiver(Protocol):
     def unreachable(self, member_id: int) -> None:
         """A message to the member ``member_id`` was lost. May be called during ``send``."""
 
+    def refused(self, member_id: int) -> None:
+        """The member ``member_id`` has refused a connection, and no stream to or from it is open."""
+
     def snapshot_sent(self, member_id: int, ok: bool) -> None:
         """A snapshot for the member ``member_id`` was delivered, or has failed."""
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, Final
 
+from twisted.internet import error as tcp
 from twisted.internet.defer import CancelledError
-from twisted.internet.error import ConnectionDone, ConnectionLost
 from twisted.internet.interfaces import IDelayedCall, IPushProducer
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -40,8 +40,8 @@ READ_TIMEOUT_S: Final = 5.0  # etcd rafthttp/peer.go, ConnReadTimeout
 # of 2 Mbit/s would be disconnected again and again, and would carry the buffered data twice.
 WRITE_TIMEOUT_S: Final = 30.0
 ALIVE_INTERVAL_S: Final = READ_TIMEOUT_S / 3  # etcd rafthttp/stream.go, streamWriter.run
-REDIAL_S: Final = 0.1  # The first pause between attempts to connect, as in etcd.
-# The pause may grow this long, because a peer that returns connects to us, and then we connect at once.
+REDIAL_S: Final = 0.1  # The shortest time from one attempt to connect to the next, as in etcd.
+# That time may grow this long, because a peer that returns connects to us, and then we connect at once.
 MAX_REDIAL_S: Final = 1.0
 MAX_WAITING: Final = 4096  # The limit for queued messages. Source: etcd rafthttp/peer.go, streamBufSize.
 # The size limit for the entries in queued messages. It is twice what a follower forwards in one message.
@@ -178,15 +178,22 @@ class StreamWriter:
 
 
 class StreamReader:
-    """Keeps a stream from a peer open, and reconnects after a pause when it is lost.
+    """Keeps a stream from a peer open, and reconnects when it is lost.
 
     Args:
         remote: the peer's member id.
         changed: called when the stream was opened or lost.
+        refused: called when the peer has refused a connection.
     """
 
     def __init__(
-        self, context: PeerContext, remote: int, kind: StreamKind, urls: UrlPicker, changed: Callable[[], None]
+        self,
+        context: PeerContext,
+        remote: int,
+        kind: StreamKind,
+        urls: UrlPicker,
+        changed: Callable[[], None],
+        refused: Callable[[], None],
     ) -> None:
         self._dialer = context.dialer
         self._identity = context.identity
@@ -197,6 +204,7 @@ class StreamReader:
         self._urls = urls
         self._url = urls.picked
         self._changed = changed
+        self._refused = refused
         self._client: PeerClient | None = None
         self._decoder: Decoder | None = None
         self._error = b""  # The body of an error response.
@@ -204,7 +212,7 @@ class StreamReader:
         self._incompatibility = ""  # The message to log if the peer refuses us because of the version.
         self._redial: IDelayedCall | None = None
         self._pause_s = REDIAL_S
-        self._heard_s = 0.0
+        self._dialled_s = self._heard_s = 0.0
         self._append_bytes = 0  # The bytes received since the last complete append.
         self._reported = ""
         self._running = False
@@ -336,17 +344,21 @@ class StreamReader:
         self._urls.failed(self._url)
         # Schedule the next attempt first. Otherwise an error below would leave the peer without this stream for good.
         if self._running:
-            self._redial = self._dialer.reactor.callLater(self._pause_s, self._dial)
+            # If the stream was open for a while, that attempt begins at once, and shows whether the peer has died.
+            reactor = self._dialer.reactor
+            self._redial = reactor.callLater(max(self._dialled_s + self._pause_s - reactor.seconds(), 0), self._dial)
             self._pause_s = min(self._pause_s * 1.5, MAX_REDIAL_S)
         try:
             self._report_loss(reason)
         finally:
             self._ended()
+        if reason.check(tcp.ConnectionRefusedError):
+            self._refused()
 
     def _report_loss(self, reason: Failure) -> None:
         if isinstance(reason.value, InvalidDataError):
             self._observer.receive_failed(self._remote)
-        if self._status == 0 and reason.check(ConnectionDone, ConnectionLost):
+        if self._status == 0 and reason.check(tcp.ConnectionDone, tcp.ConnectionLost):
             self._report("it closed the connection without a response; its log may say why")
         # In the other cases, the reason has already been logged.
         elif self._status in (0, 200) and not reason.check(CancelledError):
@@ -355,7 +367,7 @@ class StreamReader:
     def _dial(self) -> None:
         self._redial = None
         self._status = 0
-        self._heard_s = self._dialer.reactor.seconds()
+        self._dialled_s = self._heard_s = self._dialer.reactor.seconds()
         self._url = self._urls.picked
         self._client = PeerClient(self)
         self._dialer.dial(self._url, self._client)

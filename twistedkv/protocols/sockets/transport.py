@@ -88,13 +88,19 @@ class ProtocolFactory(ServerFactory):
         return self._build()
 
 
-def tcp_endpoint(reactor: Reactor, host: str, port: int, timeout_s: float) -> IStreamClientEndpoint:
-    """Twisted's endpoint for a TCP connection; ``host`` is a name or an IP address."""
+def tcp_endpoint(
+    reactor: Reactor, host: str, port: int, timeout_s: float, attempt_delay_s: float | None = None
+) -> IStreamClientEndpoint:
+    """Twisted's endpoint for a TCP connection; ``host`` is a name or an IP address.
+
+    Args:
+        attempt_delay_s: the time between the attempts at the addresses of a name (RFC 8305 §5).
+    """
     if isIPAddress(host):
         return TCP4ClientEndpoint(reactor, host, port, timeout_s)
     if ":" in host:
         return TCP6ClientEndpoint(reactor, host, port, timeout_s)
-    return HostnameEndpoint(reactor, host, port, timeout_s)
+    return HostnameEndpoint(reactor, host, port, timeout_s, attemptDelay=attempt_delay_s)
 
 
 @implementer(IPullProducer, IPushProducer)

@@ -64,8 +64,7 @@ class MemberEvents:
         self.leader_changes: list[Callable[[], None]] = []
         self._batch_observers: list[Callable[[], None]] = []
         self._tick_observers: list[Callable[[], None]] = []
-        self._was_unavailable = False
-        self._was_stuck = StuckReason.NO
+        self._condition = (False, StuckReason.NO, False)  # See tick().
         self._is_emptying = False
         self._ticked_s = self.clock.seconds()
 
@@ -130,9 +129,10 @@ class MemberEvents:
             self.apply_wait.expire()
             for observe in self._tick_observers:
                 observe()
-        if self.wal_writer.unavailable is not self._was_unavailable or self.node.stuck is not self._was_stuck:
-            self._was_stuck = self.node.stuck
-            self._was_unavailable = self.wal_writer.unavailable
+        # A failover that ends without a leader changes neither the leader nor the role.
+        condition = (self.wal_writer.unavailable, self.node.stuck, self.node.is_failing_over)
+        if condition != self._condition:
+            self._condition = condition
             self._notify_of_change()
 
     def _empty_trash(self) -> Steps[None]:

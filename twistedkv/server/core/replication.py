@@ -186,6 +186,18 @@ class Replicator:
         if not self.lifecycle.stopped:
             self.node.report_unreachable(member_id)
 
+    def refused(self, member_id: int) -> None:
+        node, ownership = self.node, self.ownership
+        if member_id != node.leader or self.lifecycle.stopped or (ownership is not None and not ownership.is_certain):
+            return
+        # After an early election, leases are only safe if both the old and the new leader expect one.
+        able = {member for member, version in self._release.others.known().items() if version.has_fast_failover}
+        if node.configuration.all_voters <= able | {self.me}:
+            node.report_refused(member_id)
+            if node.is_failing_over:
+                _log.warn("the leader {leader:x} refuses connections; not waiting for its heartbeat", leader=member_id)
+                self.lifecycle.wake()
+
     def snapshot_sent(self, member_id: int, ok: bool) -> None:
         self._outgoing.end(member_id, delivered=ok and not self.lifecycle.stopped)
         if self.lifecycle.stopped:

@@ -52,6 +52,8 @@ class IdentityTests(SynchronousTestCase):
         self.assertFalse(sender_version({"x-twistedkv-extensions": "lease-batches"}).has_fast_reads)
         self.assertTrue(sender_version(self.fields).has_bound_proposals)
         self.assertFalse(sender_version({"x-twistedkv-extensions": "fast-reads"}).has_bound_proposals)
+        self.assertTrue(sender_version(self.fields).has_fast_failover)
+        self.assertFalse(sender_version({"x-twistedkv-extensions": "bound-proposals"}).has_fast_failover)
 
     def test_versions_must_fit_both_ways(self) -> None:
         """Each side's version must be at least the other's minimum."""

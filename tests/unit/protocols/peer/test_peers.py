@@ -6,9 +6,12 @@ import ssl
 from dataclasses import replace
 from pathlib import Path
 
+from twisted.internet.address import IPv4Address
+from twisted.internet.interfaces import IReactorPluggableNameResolver
 from twisted.internet.protocol import ServerFactory
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
+from zope.interface import directlyProvides
 
 from tests.support.members.peernet import CLUSTER, Network, pieces
 from tests.support.protocols.fakes import FakeSocket, Recorder
@@ -30,6 +33,15 @@ from twistedkv.raft.messages import Entry, Message, MessageType
 
 def proposal(size_bytes: int) -> Message:
     return Message(MessageType.PROPOSE, 2, 1, entries=[Entry(0, 0, bytes(size_bytes))])
+
+
+class OneAddress:
+    """Resolves every name to 127.0.0.1."""
+
+    def resolveHostName(self, receiver, name, portNumber):  # noqa: N803
+        receiver.resolutionBegan(None)
+        receiver.addressResolved(IPv4Address("TCP", "127.0.0.1", portNumber))
+        receiver.resolutionComplete()
 
 
 class StreamTests(NetworkCase):
@@ -80,7 +92,7 @@ class StreamTests(NetworkCase):
         self.assertGreaterEqual(len(trips), 6)
         self.assertTrue(all(abs(drift_s) < 0.2 for _, _, drift_s in trips))
         self.assertEqual((self.first.messages, self.second.messages), ([], []))
-        self.assertEqual((self.one.active_since(2), self.one.version(2)), (0.0, (3, 5, True, False, True, True, True)))
+        self.assertEqual((self.one.active_since(2), self.one.version(2)), (0.0, (3, 5, True, False, *[True] * 4)))
 
     def test_error_at_the_loss_of_a_stream(self) -> None:
         """The stream is opened again, even if reporting its loss has failed."""
@@ -120,6 +132,42 @@ class StreamTests(NetworkCase):
         self.network.settle()
         self.assertEqual(len(self.second.messages), 1)
         self.assertEqual(self.network.observers[2].active, {(1, kind) for kind in StreamKind})
+
+    def test_dead_peer_is_reported_at_once(self) -> None:
+        """Its connections are closed, and the next one is refused."""
+        self.network.introduce()
+        self.network.run(1)
+        self.network.partition(2)
+        self.network.partition(1)
+        self.network.break_all()
+        self.network.settle()
+        self.assertEqual(set(self.first.refusals), {2})
+
+    def test_refusal_by_a_host_name_is_reported_soon(self) -> None:
+        """Twisted would wait 0.3 s for a further address."""
+        self.network.reactor.nameResolver = OneAddress()
+        directlyProvides(self.network.reactor, IReactorPluggableNameResolver)
+        self.one.set_peer(3, ["http://m3:3"])
+        self.network.settle()
+        self.network.reactor.advance(0.05)
+        self.assertEqual(set(self.first.refusals), {3})
+
+    def test_lost_connections_are_no_refusal(self) -> None:
+        self.network.introduce()
+        self.network.run(1)
+        self.network.break_all()
+        self.network.run(1)
+        self.assertEqual(self.first.refusals, [])
+
+    def test_peer_with_a_stream_is_not_dead(self) -> None:
+        """A firewall refuses connections in one direction only, and messages take the other."""
+        self.network.introduce()
+        self.network.partition(2)
+        self.network.break_all()
+        self.network.run(1)
+        self.first.refusals.clear()
+        self.network.run(10)
+        self.assertEqual((self.network.dials[-1], self.first.refusals), (2, []))
 
     def test_redials_are_paced(self) -> None:
         """Reconnecting to a dead peer starts with ten attempts per second and becomes slower."""

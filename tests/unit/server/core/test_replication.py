@@ -22,6 +22,7 @@ from twistedkv.pb.raft_pb2 import (
     ConfChangeUpdateNode,
     ConfChangeV2,
 )
+from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.raft import confchange
 from twistedkv.raft.messages import Entry, Message, MessageType, Snapshot, SnapshotMeta
@@ -330,3 +331,24 @@ class ReceivingTests(ReplicationCase):
             self.replication.version_json(),
             b'{"etcdserver":"3.5.33","etcdcluster":"3.5.0","storage":"3.5.0","feature_level":4,"max_learners":3}',
         )
+
+
+class RefusalTests(ReplicationCase):
+    def leader_after_refusal(self, *announcing: int) -> int:
+        """Member 2 leads, disconnects, and refuses a connection."""
+        able = PeerVersion(3, 5, is_ours=True, has_fast_failover=True)
+        self.peers.versions = dict.fromkeys(announcing, able)
+        self.replication.received(Message(MessageType.HEARTBEAT, ME, sender=2, term=5))
+        self.clock.advance(0.1)
+        self.peers.versions[2] = None
+        self.replication.refused(2)
+        return self.member.leader
+
+    def test_the_leader_is_forgotten_if_all_voters_have_announced_that(self) -> None:
+        self.assertEqual(self.leader_after_refusal(2, 3), 0)
+
+    def test_a_leader_of_etcd_is_kept(self) -> None:
+        self.assertEqual(self.leader_after_refusal(3), 2)
+
+    def test_the_leader_is_kept_if_a_member_of_etcd_could_succeed_it(self) -> None:
+        self.assertEqual(self.leader_after_refusal(2), 2)
