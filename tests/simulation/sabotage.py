@@ -266,11 +266,6 @@ def _renew_and_shorten(leases: LeaseClock, lease_id: int) -> int | None:
     return ttl_s
 
 
-async def _find_without_a_read(primary: PrimaryLessor, lease_id: int) -> None:
-    await primary.up_to_date()
-    primary._applier.lessor.get(lease_id)
-
-
 def _nothing(*_: object) -> None:
     """Takes the place of a safeguard."""
 
@@ -300,7 +295,7 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "no-repeat-after-snapshots": [(ProposalQueue, "restored", ProposalQueue.term_began)],
         "no-repeat-of-expiries": [(ProposalQueue, "_enqueue", _enqueue_as_repeatable)],
         "extension-after-renewals": [(LeaseClock, "renew", _renew_and_shorten)],
-        "read-for-unknown-leases": [(PrimaryLessor, "find", _find_without_a_read)],
+        "read-for-unknown-leases": [(PrimaryLessor, "_rule_out_successor", PrimaryLessor.until_certain)],
         "limit-of-reads": [(MemoryAccount, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],
         "limit-of-v2-events": [(V2History, "_trim", _nothing)],

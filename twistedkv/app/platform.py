@@ -188,6 +188,7 @@ class Platform:
             observer=observer,
             wall_s=self.wall_s,
             ignores_hashes=not config.compact_hash_check,
+            election_timeout_ms=config.election_timeout_ms,
             accepts_any_member=accepts_any_member,
         )
 

@@ -302,7 +302,14 @@ def _build_cluster(
         data_dir, host.worker, check_snapshot_file, host.metrics, state.database.keyring is not None
     )
     replication = Replicator(
-        storage.member_id, node, applier, incoming, lifecycle, wal.writer.ownership, storage.keyring
+        storage.member_id,
+        node,
+        applier,
+        incoming,
+        lifecycle,
+        wal.writer.ownership,
+        storage.keyring,
+        host.config.election_timeout_ms,
     )
     peers = host.connect(replication)
     others = OtherVersions(applier, peers, storage.loaded.meta.get(META_LATER_MEMBERS, b""))

@@ -94,7 +94,7 @@ class Member:
     def can_renew_leases(self) -> bool:
         """Whether a leader is known or expected, and no other process may have taken over the WAL.
 
-        Renewals do not need the disk. A leader is expected during a fast failover, so that requests wait for it.
+        Renewals do not need this member's disk. A leader is expected during a fast failover, and requests wait for it.
         """
         return (self.leader != 0 or self.wal.node.is_failing_over) and not self.wal.writer.unavailable
 

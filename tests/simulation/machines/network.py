@@ -228,6 +228,7 @@ class SimulatedTransport:
         me: int,
         time: ProcessTime,
         receiver: PeerReceiver,
+        election_timeout_ms: int,
         accepts_any_member: bool = False,
     ) -> None:
         self.me = me
@@ -238,6 +239,7 @@ class SimulatedTransport:
         self.over = False
         self.deliveries: list[Delivery] = []  # of snapshots to others
         self._network = network
+        self._election_timeout_ms = election_timeout_ms  # the same on all members
         self._peers: dict[int, tuple[str, ...]] = {}
         self._remotes: set[int] = set()
         self._accepts_any_member = accepts_any_member  # so those that dial this member can be reached
@@ -298,7 +300,7 @@ class SimulatedTransport:
             batches_leases=extended,
             has_fast_reads=extended,
             has_bound_proposals=extended,
-            has_fast_failover=extended,
+            election_timeout_ms=self._election_timeout_ms if extended else 0,
         )
 
     def send(self, messages: Sequence[Message]) -> None:

@@ -145,7 +145,11 @@ class SimulatedPlatform(Platform):
     ) -> Any:
         self.server_tls, self.client_tls = server_tls, client_tls
         accepts_any = options.get("accepts_any_member", False)
-        self._transports.append(SimulatedTransport(self._world.network, member_id, self.reactor, receiver, accepts_any))
+        self._transports.append(
+            SimulatedTransport(
+                self._world.network, member_id, self.reactor, receiver, config.election_timeout_ms, accepts_any
+            )
+        )
         return self._transports[-1]
 
     @property

@@ -36,8 +36,7 @@ EXTENSIONS_FIELD: Final = "X-Twistedkv-Extensions"
 LEASE_BATCHES: Final = "lease-batches"  # See twistedkv.server.lease.
 FAST_READS: Final = "fast-reads"  # See twistedkv.server.core.reads and RaftNode.read_index().
 BOUND_PROPOSALS: Final = "bound-proposals"  # See twistedkv.server.core.lostproposals.
-FAST_FAILOVER: Final = "fast-failover"  # See RaftNode.report_refused().
-OWN_EXTENSIONS: Final = f"{LEASE_BATCHES}, {FAST_READS}, {BOUND_PROPOSALS}, {FAST_FAILOVER}"
+FAST_FAILOVER: Final = "fast-failover"  # Followed by "=" and the election timeout in ms. See Replicator.refused().
 INCOMPATIBLE: Final = "incompatible version"
 CLUSTER_ID_MISMATCH: Final = "cluster ID mismatch"
 HOW_TO_JOIN: Final = (  # This advice is for a member that has bootstrapped its own cluster by mistake.
@@ -46,6 +45,7 @@ HOW_TO_JOIN: Final = (  # This advice is for a member that has bootstrapped its 
 
 _NO_VERSION: Final = "2.0.0"  # This version is assumed if the header is missing.
 _HEX: Final = re.compile(r"0*[0-9a-fA-F]{1,16}", re.ASCII)
+_FAILOVER: Final = re.compile(rf"{FAST_FAILOVER}=([0-9]{{1,9}})")
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +57,12 @@ class PeerIdentity:
     version: str  # See WAL_VERSION in twistedkv.state.cluster.versions.
     urls: tuple[str, ...]  # The peer URLs at which other members reach it.
     ignores_hashes: bool = False  # See PeerVersion.
+    election_timeout_ms: int = 0
+
+    @property
+    def extensions(self) -> str:
+        """The value of :data:`EXTENSIONS_FIELD`."""
+        return f"{LEASE_BATCHES}, {FAST_READS}, {BOUND_PROPOSALS}, {FAST_FAILOVER}={self.election_timeout_ms}"
 
     def fields(self) -> str:
         """The header fields for every request."""
@@ -70,7 +76,7 @@ class PeerIdentity:
         """A request that asks the member ``to`` to open a stream to us."""
         path = f"{STREAM_PATH}{kind.value}/{self.member_id:x}"
         hashes = f"{HASHES_FIELD}: 1\r\n" if self.ignores_hashes else ""
-        extensions = f"{EXTENSIONS_FIELD}: {OWN_EXTENSIONS}\r\n"
+        extensions = f"{EXTENSIONS_FIELD}: {self.extensions}\r\n"
         return _head("GET", path, url, f"{self.fields()}X-Raft-To: {to:x}\r\n{hashes}{extensions}")
 
     def post_request(self, message: bytes, url: MemberURL) -> bytes:
@@ -151,7 +157,7 @@ def sender_version(fields: Mapping[str, str]) -> PeerVersion:
         batches_leases=LEASE_BATCHES in extensions,
         has_fast_reads=FAST_READS in extensions,
         has_bound_proposals=BOUND_PROPOSALS in extensions,
-        has_fast_failover=FAST_FAILOVER in extensions,
+        election_timeout_ms=max((int(found[1]) for found in map(_FAILOVER.fullmatch, extensions) if found), default=0),
     )
 
 

@@ -25,7 +25,8 @@ class PeerVersion(NamedTuple):
     batches_leases: bool = False  # Whether it says that it answers messages of the type LEASE_QUERIES.
     has_fast_reads: bool = False  # Whether it says that requests for a read index may overlap and have a term.
     has_bound_proposals: bool = False  # Whether it says that it accepts messages of the type BOUND_PROPOSE.
-    has_fast_failover: bool = False  # Whether it says that its leases are safe if an election precedes the timeout.
+    # Its election timeout, if it says that its leases are safe when an election precedes that timeout; otherwise 0.
+    election_timeout_ms: int = 0
 
 
 class PeerReply(NamedTuple):

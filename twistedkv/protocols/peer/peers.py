@@ -53,6 +53,7 @@ class Peers:
         client_tls: for https URLs of peers; must offer only ``http/1.1``.
         wall_s: the time of day in seconds since 1970; the reactor's time by default.
         ignores_hashes: tell the other members that this one does not compare the hashes of compactions.
+        election_timeout_ms: this member's, which it announces for fast failovers.
         accepts_any_member: treat each member of the cluster that connects as a peer. This is for a member that has lost
             its list of members.
     """
@@ -71,6 +72,7 @@ class Peers:
         *,
         wall_s: Callable[[], float] | None = None,
         ignores_hashes: bool = False,
+        election_timeout_ms: int = 0,
         accepts_any_member: bool = False,
     ) -> None:
         self.links: dict[int, PeerLink] = {}  # The keys are member IDs.
@@ -78,7 +80,7 @@ class Peers:
         self._accepts_any_member = accepts_any_member
         self._context = PeerContext(
             reactor,
-            PeerIdentity(me, cluster_id, version, tuple(own_urls), ignores_hashes),
+            PeerIdentity(me, cluster_id, version, tuple(own_urls), ignores_hashes, election_timeout_ms),
             receiver,
             observer or PeerObserver(),
             PeerDialer(reactor, client_tls),

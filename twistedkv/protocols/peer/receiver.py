@@ -44,7 +44,7 @@ class PeerReceiver(Protocol):
         """A message to the member ``member_id`` was lost. May be called during ``send``."""
 
     def refused(self, member_id: int) -> None:
-        """The member ``member_id`` has refused a connection, and no stream to or from it is open."""
+        """The member ``member_id`` has no stream open, and has refused a new connection or cannot be reached."""
 
     def snapshot_sent(self, member_id: int, ok: bool) -> None:
         """A snapshot for the member ``member_id`` was delivered, or has failed."""

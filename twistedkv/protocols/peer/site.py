@@ -42,7 +42,6 @@ from twistedkv.protocols.peer.identity import (
     LEASES_PATH,
     LEVEL_FIELD,
     MEMBERS_PATH,
-    OWN_EXTENSIONS,
     PIPELINE_PATH,
     PROBING_PATH,
     SNAPSHOT_PATH,
@@ -138,7 +137,7 @@ class PeerPortSite:
                 (b"X-Server-Version", identity.version.encode("latin-1")),
                 (LEVEL_FIELD.encode(), b"%d" % OWN_LEVEL),
                 (HASHES_FIELD.encode(), b"%d" % identity.ignores_hashes),
-                (EXTENSIONS_FIELD.encode(), OWN_EXTENSIONS.encode()),
+                (EXTENSIONS_FIELD.encode(), identity.extensions.encode()),
             ]
         if route_path in _RAFT_PATHS:
             refusal = identity.refusal(fields)

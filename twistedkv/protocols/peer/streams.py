@@ -183,7 +183,7 @@ class StreamReader:
     Args:
         remote: the peer's member id.
         changed: called when the stream was opened or lost.
-        refused: called when the peer has refused a connection.
+        refused: called when the peer has refused a connection, or its address cannot be reached.
     """
 
     def __init__(
@@ -352,7 +352,8 @@ class StreamReader:
             self._report_loss(reason)
         finally:
             self._ended()
-        if reason.check(tcp.ConnectionRefusedError):
+        # For a host name, Twisted reports only the last error, which may be that of an address without a route.
+        if self._running and reason.check(tcp.ConnectError, tcp.DNSLookupError):
             self._refused()
 
     def _report_loss(self, reason: Failure) -> None:

@@ -84,7 +84,8 @@ class LeaseClock:
         self._deadlines = LeaseDeadlines()
         self._restarted_s = 0.0  # When this member began to lead, plus the extension.
         self._confirmed_s: float | None = None  # When a quorum last confirmed this member as leader.
-        self._waiting: dict[int, DeferredGroup[None]] = {}  # The waiting requests by lease ID; see when_changed().
+        self._waiting: dict[int, DeferredGroup[None]] = {}  # The waiting requests by lease ID; see when_revoked().
+        self._checkpointing: set[int] = set()  # The leases in a checkpoint that is proposed, but not applied yet.
         self._refused = 0  # The number of revocations that have failed since the last check.
         self._refusal: BaseException | None = None
         self._scan = LoopingCall(self._check)
@@ -201,8 +202,8 @@ class LeaseClock:
         """Renew a lease.
 
         Returns:
-            The TTL, or None if the caller must try again after :meth:`when_changed`: the lease has expired, or it has a
-            checkpoint, with which a new leader would give it less than its TTL.
+            The TTL, or None if the lease has expired, or has a checkpoint with which a new leader would give it less
+            than its TTL. See :meth:`when_revoked` and :meth:`clear_checkpoint`.
 
         Raises:
             LeaseNotFoundError: there is no such lease, or this member does not lead.
@@ -214,18 +215,17 @@ class LeaseClock:
         if end_s <= now_s:
             return None
         self._deadlines.set(lease_id, max(end_s, now_s + lease.ttl_s))
-        if lease.remaining_ttl_s and self.checkpoints:
+        if lease.remaining_ttl_s or lease_id in self._checkpointing:
             return None
         self.renewed += 1
         return lease.ttl_s
 
-    def when_changed(self, lease_id: int) -> Deferred[Any]:
-        """Wait until an expired lease is revoked or this member stops leading, or clear the checkpoint of another.
+    def clear_checkpoint(self, lease_id: int) -> Deferred[bytes]:
+        """Propose that a new leader gives this lease its full TTL again. Fires when that is applied."""
+        return self._propose_checkpoints([LeaseCheckpoint(ID=lease_id, remaining_TTL=0)])
 
-        Call it directly after :meth:`renew` has returned None. May be cancelled, and may fail with a KVError.
-        """
-        if self.remaining_s(lease_id) > 0:
-            return self._propose_checkpoints([LeaseCheckpoint(ID=lease_id, remaining_TTL=0)])
+    def when_revoked(self, lease_id: int) -> Deferred[None]:
+        """Fires once an existing lease is revoked, or this member stops leading. May be cancelled."""
         return self._waiting.setdefault(lease_id, DeferredGroup()).add()
 
     def remaining_s(self, lease_id: int) -> float:
@@ -287,10 +287,13 @@ class LeaseClock:
                 for lease_id, left_s in remaining
                 if left_s > CHECKPOINT_S
             ]
-            yield self._propose_checkpoints(due).addErrback(self._checkpoint_failed) if due else None
+            self._checkpointing = {checkpoint.ID for checkpoint in due}
+            yield self._propose_checkpoints(due).addBoth(self._checkpoint_ended) if due else None
 
-    def _propose_checkpoints(self, checkpoints: list[LeaseCheckpoint]) -> Deferred[Any]:
+    def _propose_checkpoints(self, checkpoints: list[LeaseCheckpoint]) -> Deferred[bytes]:
         return self.propose(InternalRaftRequest(lease_checkpoint=LeaseCheckpointRequest(checkpoints=checkpoints)))
 
-    def _checkpoint_failed(self, failure: Failure) -> None:
-        _log.warn("cannot checkpoint the remaining TTLs of leases: {error}", error=failure.value)
+    def _checkpoint_ended(self, result: bytes | Failure) -> None:
+        self._checkpointing = set()
+        if isinstance(result, Failure):
+            _log.warn("cannot checkpoint the remaining TTLs of leases: {error}", error=result.value)

@@ -45,6 +45,7 @@ class Replicator:
     lifecycle: Lifecycle
     ownership: WALOwnership | None
     keyring: Keyring | None
+    election_timeout_ms: int
 
     def __post_init__(self) -> None:
         self.committed = self.applier.membership.copy()
@@ -190,12 +191,14 @@ class Replicator:
         node, ownership = self.node, self.ownership
         if member_id != node.leader or self.lifecycle.stopped or (ownership is not None and not ownership.is_certain):
             return
-        # After an early election, leases are only safe if both the old and the new leader expect one.
-        able = {member for member, version in self._release.others.known().items() if version.has_fast_failover}
+        # After an early election, leases are only safe if both the old and the new leader expect one, and if the new
+        # one extends them for as long as the old one may renew them.
+        versions = self._release.others.known()
+        able = {member for member in versions if versions[member].election_timeout_ms == self.election_timeout_ms}
         if node.configuration.all_voters <= able | {self.me}:
             node.report_refused(member_id)
             if node.is_failing_over:
-                _log.warn("the leader {leader:x} refuses connections; not waiting for its heartbeat", leader=member_id)
+                _log.warn("cannot reconnect to the leader {leader:x}; starting a failover", leader=member_id)
                 self.lifecycle.wake()
 
     def snapshot_sent(self, member_id: int, ok: bool) -> None:

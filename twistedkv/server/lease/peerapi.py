@@ -7,7 +7,7 @@ does not lead refuses both requests, because it does not know when leases expire
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from google.protobuf.message import DecodeError
 from twisted.internet.defer import Deferred, TimeoutError
@@ -22,6 +22,8 @@ from twistedkv.server.lease.keys import LeaseKeys
 from twistedkv.server.lease.peerclient import NOT_FOUND, PROTOBUF
 from twistedkv.server.lease.primary import NotPrimaryError, PrimaryLessor
 from twistedkv.server.peersite import PeerRequest
+
+T = TypeVar("T")
 
 APPLY_TIMEOUT_S: Final = 1.0  # The longest wait for committed entries to be applied (etcd http.go, applyTimeout).
 ENDED_TIMEOUT_S: Final = 10.0  # The longest wait for an expired lease to be revoked. The other member gives up earlier.
@@ -61,14 +63,12 @@ class LeaseSite:
         if not internal.HasField("LeaseTimeToLiveRequest"):
             raise DecodeError("the request is empty")  # etcd 3.5 closes the connection instead.
         request = internal.LeaseTimeToLiveRequest
-        await self._in_time(self._primary.up_to_date())
-        await self._in_time(self._primary.find(request.ID))
-        remaining = self._primary.time_to_live(request.ID)
+        remaining = await self._in_time(self._primary.look_up(request.ID))
         if request.keys:
             remaining = remaining._replace(keys=await self._keys.copy_existing(request.ID))
         return await self._slicer.run(remaining.encode_internal(self._slicer.size))
 
-    def _in_time(self, waiting: Coroutine[Any, Any, None]) -> Deferred[None]:
+    def _in_time(self, waiting: Coroutine[Any, Any, T]) -> Deferred[T]:
         return Deferred.fromCoroutine(waiting).addTimeout(APPLY_TIMEOUT_S, self._reactor)
 
 

@@ -65,24 +65,41 @@ class PrimaryLessor:
             ttl_s = self._leases.renew(lease_id)
             if ttl_s is not None:
                 return ttl_s
-            await self._leases.when_changed(lease_id)
+            if self.is_live(lease_id):
+                await self._leases.clear_checkpoint(lease_id)
+            else:
+                await self._leases.when_revoked(lease_id)
             await self.until_certain()
 
     def time_to_live(self, lease_id: int) -> TimeToLive:
-        """The remaining TTL of an existing lease, without its keys. Call this after :meth:`up_to_date`."""
+        """Like :meth:`look_up`, without waiting. Call this directly after :meth:`up_to_date`, for a live lease."""
         granted_s = self._applier.lessor.get(lease_id).ttl_s
         ttl_s = int(self._leases.remaining_s(lease_id))  # The TTL is rounded towards zero, as in Go.
         return TimeToLive(lease_id, ttl_s, granted_s, [])
+
+    def is_live(self, lease_id: int) -> bool:
+        """Whether a lease exists and has not expired, as far as this member knows."""
+        return lease_id in self._applier.lessor and self._leases.remaining_s(lease_id) > 0
 
     async def find(self, lease_id: int) -> None:
         """Wait until this member is sure that it leads, and that a lease exists. Raises the errors of :meth:`renew`."""
         await (self.until_certain() if lease_id in self._applier.lessor else self.up_to_date())
         if lease_id not in self._applier.lessor:
-            # An earlier confirmation does not rule out a new leader, and the owner would give up a valid lease.
-            await self._reads.until_readable()
-            await self.until_certain()
+            await self._rule_out_successor()
         if lease_id not in self._applier.lessor:
             raise LeaseNotFoundError
+
+    async def look_up(self, lease_id: int) -> TimeToLive:
+        """The remaining TTL of any lease, without its keys. Raises the errors of :meth:`renew`."""
+        await self.up_to_date()
+        if not self.is_live(lease_id):
+            await self._rule_out_successor()
+        return self.time_to_live(lease_id)
+
+    async def _rule_out_successor(self) -> None:
+        """Since the last confirmation, a new leader may have granted or renewed a lease that has ended here."""
+        await self._reads.until_readable()
+        await self.until_certain()
 
     async def until_certain(self) -> None:
         """Wait until this member is sure that it leads. Raises the same errors as :meth:`up_to_date`."""

@@ -21,6 +21,7 @@ from twistedkv.pb.lease_pb2 import LeaseAnswer, LeaseAnswers, LeaseQueries, Leas
 from twistedkv.protocols.peer.interfaces import PeerTransport
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.server.lease.primary import NotPrimaryError, PrimaryLessor
+from twistedkv.server.lease.timetolive import TimeToLive
 from twistedkv.state.apply import Applier
 
 # A query that has waited this long is answered with RETRY. Otherwise its repetitions would accumulate at the leader.
@@ -90,8 +91,8 @@ class LeaseResponder:
         await self.primary.up_to_date()
         answers: list[LeaseAnswer] = []
         for query in queries:
-            if query.ID in self.applier.lessor:
-                answers.append(self._describe(query))
+            if self.primary.is_live(query.ID):
+                answers.append(self._describe(query, self.primary.time_to_live(query.ID)))
             else:
                 self._run(self._answer_later(query), [query], reply)
         return answers
@@ -100,13 +101,11 @@ class LeaseResponder:
         try:
             if query.renew:
                 return [_renewed(query, await self.primary.renew(query.ID))]
-            await self.primary.find(query.ID)
-            return [self._describe(query)]
+            return [self._describe(query, await self.primary.look_up(query.ID))]
         except LeaseNotFoundError:
             return [LeaseAnswer(request_id=query.request_id, status=LeaseAnswer.NOT_FOUND)]
 
-    def _describe(self, query: LeaseQuery) -> LeaseAnswer:
-        found = self.primary.time_to_live(query.ID)
+    def _describe(self, query: LeaseQuery, found: TimeToLive) -> LeaseAnswer:
         return LeaseAnswer(
             request_id=query.request_id,
             status=LeaseAnswer.FOUND,

@@ -52,8 +52,11 @@ class IdentityTests(SynchronousTestCase):
         self.assertFalse(sender_version({"x-twistedkv-extensions": "lease-batches"}).has_fast_reads)
         self.assertTrue(sender_version(self.fields).has_bound_proposals)
         self.assertFalse(sender_version({"x-twistedkv-extensions": "fast-reads"}).has_bound_proposals)
-        self.assertTrue(sender_version(self.fields).has_fast_failover)
-        self.assertFalse(sender_version({"x-twistedkv-extensions": "bound-proposals"}).has_fast_failover)
+
+    def test_election_timeout(self) -> None:
+        own = replace(self.identity, election_timeout_ms=1500).extensions
+        for text, expected in ((own, 1500), ("fast-reads", 0), ("fast-failover=", 0), ("fast-failover=1s", 0)):
+            self.assertEqual(sender_version({"x-twistedkv-extensions": text}).election_timeout_ms, expected)
 
     def test_versions_must_fit_both_ways(self) -> None:
         """Each side's version must be at least the other's minimum."""

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from twisted.internet.address import IPv4Address
+from twisted.internet.error import NoRouteError
 from twisted.internet.interfaces import IReactorPluggableNameResolver
 from twisted.internet.protocol import ServerFactory
 from twisted.python.failure import Failure
@@ -92,7 +93,7 @@ class StreamTests(NetworkCase):
         self.assertGreaterEqual(len(trips), 6)
         self.assertTrue(all(abs(drift_s) < 0.2 for _, _, drift_s in trips))
         self.assertEqual((self.first.messages, self.second.messages), ([], []))
-        self.assertEqual((self.one.active_since(2), self.one.version(2)), (0.0, (3, 5, True, False, *[True] * 4)))
+        self.assertEqual((self.one.active_since(2), self.one.version(2)), (0.0, (3, 5, True, False, *[True] * 3, 0)))
 
     def test_error_at_the_loss_of_a_stream(self) -> None:
         """The stream is opened again, even if reporting its loss has failed."""
@@ -151,6 +152,15 @@ class StreamTests(NetworkCase):
         self.network.settle()
         self.network.reactor.advance(0.05)
         self.assertEqual(set(self.first.refusals), {3})
+
+    def test_an_address_without_a_route_counts_as_a_refusal(self) -> None:
+        """It may hide the refusal at another address of the same name."""
+        self.one.set_peer(3, [self.network.url(3)])
+        self.network.reactor.advance(0)
+        _, _, factory, *_ = self.network.reactor.tcpClients[0]
+        factory.clientConnectionFailed(None, Failure(NoRouteError()))
+        self.assertEqual(self.first.refusals, [3])
+        del self.network.reactor.tcpClients[0]
 
     def test_lost_connections_are_no_refusal(self) -> None:
         self.network.introduce()

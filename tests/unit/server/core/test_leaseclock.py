@@ -114,9 +114,8 @@ class LeaseClockTests(SynchronousTestCase):
             self.leases.lead()
             if 7 not in self.lessor:
                 self.lessor.grant(7, 5)
-            self.now_s += 6
-            self.leases.when_changed(7).addCallback(lambda _: told.append("stays"))
-            cancelled = self.leases.when_changed(7)
+            self.leases.when_revoked(7).addCallback(lambda _: told.append("stays"))
+            cancelled = self.leases.when_revoked(7)
             cancelled.cancel()
             self.failureResultOf(cancelled, CancelledError)
             end()
@@ -150,8 +149,8 @@ class LeaseClockTests(SynchronousTestCase):
         self.pass_s(5)
         told: list[str] = []
         self.assertIsNone(self.leases.renew(7))
-        self.leases.when_changed(7).addCallback(lambda _: told.append("first"))
-        self.leases.when_changed(7).addCallback(lambda _: told.append("second"))
+        self.leases.when_revoked(7).addCallback(lambda _: told.append("first"))
+        self.leases.when_revoked(7).addCallback(lambda _: told.append("second"))
         self.pass_s(1)
         self.assertEqual(told, [])
         self.lessor.revoke(7)
@@ -194,7 +193,7 @@ class LeaseClockTests(SynchronousTestCase):
         self.lessor.grant(7, 5)
         self.pass_s(5)
         told: list[str] = []
-        self.leases.when_changed(7).addCallback(lambda _: told.append("ask again"))
+        self.leases.when_revoked(7).addCallback(lambda _: told.append("ask again"))
         self.leases.follow()
         self.assertEqual(told, ["ask again"])
         self.pass_s(20)
@@ -256,9 +255,11 @@ class LeaseClockTests(SynchronousTestCase):
         (request,) = self.proposed
         (checkpoint,) = request.lease_checkpoint.checkpoints
         self.assertEqual((checkpoint.ID, checkpoint.remaining_TTL), (1, 600))
+        self.assertEqual((self.leases.renew(1), self.leases.renew(2)), (None, 310))  # before it is applied, too
         self.lessor.checkpoint(1, 600)
+        self.answers[0].callback(b"")
         self.assertIsNone(self.leases.renew(1))
-        cleared = self.leases.when_changed(1)
+        cleared = self.leases.clear_checkpoint(1)
         (checkpoint,) = self.proposed[-1].lease_checkpoint.checkpoints
         self.assertEqual((checkpoint.ID, checkpoint.remaining_TTL), (1, 0))
         self.assertNoResult(cleared)

@@ -334,9 +334,9 @@ class ReceivingTests(ReplicationCase):
 
 
 class RefusalTests(ReplicationCase):
-    def leader_after_refusal(self, *announcing: int) -> int:
+    def leader_after_refusal(self, *announcing: int, timeout_ms: int = 1000) -> int:
         """Member 2 leads, disconnects, and refuses a connection."""
-        able = PeerVersion(3, 5, is_ours=True, has_fast_failover=True)
+        able = PeerVersion(3, 5, is_ours=True, election_timeout_ms=timeout_ms)
         self.peers.versions = dict.fromkeys(announcing, able)
         self.replication.received(Message(MessageType.HEARTBEAT, ME, sender=2, term=5))
         self.clock.advance(0.1)
@@ -346,6 +346,9 @@ class RefusalTests(ReplicationCase):
 
     def test_the_leader_is_forgotten_if_all_voters_have_announced_that(self) -> None:
         self.assertEqual(self.leader_after_refusal(2, 3), 0)
+
+    def test_a_leader_with_another_election_timeout_is_kept(self) -> None:
+        self.assertEqual(self.leader_after_refusal(2, 3, timeout_ms=2000), 2)
 
     def test_a_leader_of_etcd_is_kept(self) -> None:
         self.assertEqual(self.leader_after_refusal(3), 2)

@@ -34,8 +34,7 @@ class PrimaryTestCase(PlayedCase):
         return Deferred.fromCoroutine(self.primary.renew(lease_id))
 
     def time_to_live(self, lease_id: int) -> Deferred[TimeToLive]:
-        ready = Deferred.fromCoroutine(self.primary.up_to_date())
-        return ready.addCallback(lambda _: self.primary.time_to_live(lease_id))
+        return Deferred.fromCoroutine(self.primary.look_up(lease_id))
 
 
 class CertaintyTests(PrimaryTestCase):
@@ -225,10 +224,10 @@ class EndedTests(PrimaryTestCase):
 
 
 class CheckpointTests(PlayedCase):
-    """A lease of 900 s, of which a new leader would give it 400."""
+    """A lease of 900 s with a checkpoint at 400 s, by an earlier leader."""
 
     def setUp(self) -> None:
-        self.play(started(ME), started(B), **{"experimental-enable-lease-checkpoint": "true"})
+        self.play(started(ME), started(B))
         self.applier.lessor.grant(7, 900)
         self.applier.lessor.checkpoint(7, 400)
         self.member.requests.leases.confirm(self.clock.seconds())

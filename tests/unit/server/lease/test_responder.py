@@ -92,6 +92,17 @@ class LeaseResponderTests(PlayedCase):
         self.respond()
         self.assertEqual(self.results(), [[(9, RETRY, 0)], [(109, RETRY, 0)]])
 
+    def test_a_lease_has_only_expired_after_a_new_confirmation(self):
+        """A new leader may have renewed it since the last one."""
+        self.clock.rightNow += 6.5
+        self.member.requests.leases.confirm(self.clock.seconds())
+        self.peers.silent = True
+        self.ask(describe=(7, 8))
+        self.assertEqual(self.results(), [[(108, FOUND, 53)]])
+        self.lead_by(B)
+        self.respond()
+        self.assertEqual(self.results(), [[(107, RETRY, 0)]])
+
     def test_a_follower_refuses_all_queries(self):
         """It does not say that a lease does not exist, because the client would give up its lock."""
         self.lead_by(B)
