@@ -7,6 +7,7 @@ does with the healthy members what a program with a lock does.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from tests.simulation.actors.actor import Actor
@@ -14,7 +15,7 @@ from tests.simulation.checks.truth import Violation
 from tests.simulation.cluster import ELECTION_S
 from tests.simulation.faults import CLOCK_JUMPS_S
 from tests.simulation.machines.machine import Machine
-from twistedkv.errors import KVError
+from twistedkv.errors import KVError, OldAuthRevisionError
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, PUT
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest
 
@@ -107,6 +108,13 @@ class Ordeal(Actor):
 
     def pick(self) -> Machine | None:
         return self.random.choice([machine for machine in self._healthy if machine.serves] or [None])
+
+    async def ask(self, *arguments: Any) -> Any:
+        """Like etcd's client, repeat a write that a change of users has overtaken, which is frequent on slow disks."""
+        for _ in range(2):
+            with suppress(OldAuthRevisionError):
+                return await super().ask(*arguments)
+        return await super().ask(*arguments)
 
     async def _probe_until(self, is_over: Callable[[], bool]) -> None:
         clock = self.world.clock

@@ -81,8 +81,8 @@ class VotelessLog(ObservedLog):
 class CarelessLog(ObservedLog):
     """Takes a damaged last record for a torn one."""
 
-    def _recover(self, skip_damaged_end: bool) -> RecoveredLog:
-        return super()._recover(True)
+    def _recover(self, skip_damaged_end: bool, data_after: int) -> RecoveredLog:
+        return super()._recover(True, data_after)
 
 
 class HastyReads(ReadIndexQueue):
