@@ -120,6 +120,12 @@ class SabotageTests(SeedsCase):
         self.assertTrue(text.splitlines()[-1].startswith("seed "), text[-100:])
         self.assertLessEqual(len(text.splitlines()), TRACE_LINES + 100)
 
+    def test_an_entry_that_is_applied_before_the_sync(self) -> None:
+        """The other members can commit an entry while this one is still writing it."""
+        with sabotage.LACKING["sync-before-applying"]():
+            text = self.caught(Parts(), faults=("slow log",), size=3, **_BUSY_KEY)
+        self.assertIn("but its log ends at", text.splitlines()[-1])
+
     def test_a_damaged_record_that_is_dropped(self) -> None:
         """A member that takes a damaged last record for a torn one loses an acknowledged write."""
         text = self.caught(sabotage.DROPS_A_DAMAGED_RECORD, faults=("flipped bit",), size=1, reconfigures=False)

@@ -266,6 +266,14 @@ def _renew_and_shorten(leases: LeaseClock, lease_id: int) -> int | None:
     return ttl_s
 
 
+_take_durable = RaftNode.take_durable
+
+
+def _take_unwritten(node: RaftNode) -> Any:
+    with MonkeyPatcher((node.log, "stable", node.log.last_index)):
+        return _take_durable(node)
+
+
 def _nothing(*_: object) -> None:
     """Takes the place of a safeguard."""
 
@@ -296,6 +304,7 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "no-repeat-of-expiries": [(ProposalQueue, "_enqueue", _enqueue_as_repeatable)],
         "extension-after-renewals": [(LeaseClock, "renew", _renew_and_shorten)],
         "read-for-unknown-leases": [(PrimaryLessor, "_rule_out_successor", PrimaryLessor.until_certain)],
+        "sync-before-applying": [(RaftNode, "take_durable", _take_unwritten)],
         "limit-of-reads": [(MemoryAccount, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],
         "limit-of-v2-events": [(V2History, "_trim", _nothing)],

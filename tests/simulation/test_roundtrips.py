@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 from base64 import b64encode
 from contextlib import AsyncExitStack
+from statistics import median
 from typing import NamedTuple
 
 import orjson
@@ -295,6 +296,28 @@ class RoundTripTests(DistantCase):
         counted = self.counts((put, get), has_extensions=False)
         self.assertEqual([counted[get, role, 1] for role in ROLES], [1, 2, 2])
         self.assertEqual([counted[get, role, CLIENTS] for role in ROLES], [1, 4, 4])
+
+    def test_concurrent_puts_wait_for_one_disk_only(self):
+        """That is for half of the sync in progress, on average, and then for their own."""
+        sync_s, syncs = 0.02, {}
+
+        async def put(world, client, delay_s):
+            await world.sleep(delay_s)
+            began_s = world.clock.seconds()
+            await client.put("k", "v")
+            return world.clock.seconds() - began_s
+
+        async def scenario(world):
+            for machine in world.machines.values():
+                machine.condition.log.delay_s = sync_s
+            for role, round_trips in (("leader", 1), ("follower", 2)):
+                async with Client.over(world.channel(role)) as client:
+                    puts = [Deferred.fromCoroutine(put(world, client, number / CLIENTS)) for number in range(CLIENTS)]
+                    syncs[role] = (median(await all_of(puts)) - round_trips * ROUND_TRIP_S) / sync_s
+
+        self.play(scenario)
+        for role, count in syncs.items():
+            self.assertTrue(1 < count < 1.6, (role, count))
 
     def test_leases_and_locks(self):
         self.check(LEASES_AND_LOCKS)

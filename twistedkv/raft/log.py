@@ -109,10 +109,10 @@ class RaftLog:
         """Entries that are not durable yet."""
         return self.slice(self.stable + 1, self.last_index) if self.stable < self.last_index else ()
 
-    def to_apply(self) -> Sequence[Entry]:
+    def to_apply(self) -> list[Entry]:
         """The committed entries that are not applied yet. Empty while a new snapshot must be applied first."""
         if self.applied >= self.committed or self.snapshot is not None:
-            return ()
+            return []
         return self.slice(self.applied + 1, self.committed)
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:

@@ -146,7 +146,7 @@ class Ready(NamedTuple):
     hard_state: HardState | None  # The new hard state, or None if it is unchanged.
     entries: Sequence[Entry]  # The entries to persist.
     snapshot: Snapshot | None  # A snapshot to install, which replaces the log before it.
-    committed: Sequence[Entry]  # The entries to apply when ``entries`` are durable.
+    committed: list[Entry]  # The entries to apply when ``entries`` are durable. take_durable() may remove some.
     messages: Sequence[Message]  # The messages to send immediately, without waiting for the disk (Raft thesis §10.2.1).
     responses: Sequence[Message]  # The messages to send when ``entries`` and ``hard_state`` are durable.
     read_states: Sequence[ReadState]

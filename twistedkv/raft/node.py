@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import takewhile
 from typing import Final
 
 from twistedkv.errors import InvariantError
@@ -365,6 +366,23 @@ class RaftNode(RaftState):
             self._as_leader.serve_reads()
         return self.outbox.take_unsynced()
 
+    def take_durable(self) -> Sequence[Entry]:
+        """Return the committed entries that this node has written, and count them as applied.
+
+        Call it like :meth:`take_unsynced`, so that they need not wait for the write of later entries. They are removed
+        from the current Ready. A membership change, and all entries after it, are left to a Ready.
+        """
+        log = self.log
+        last = min(log.committed, log.stable)
+        if log.applied >= last or log.snapshot is not None:
+            return ()
+        entries = list(takewhile(lambda entry: entry.type is EntryType.NORMAL, log.slice(log.applied + 1, last)))
+        if self._taken is not None:
+            del self._taken.committed[: len(entries)]
+        if entries:
+            self._applied(entries)
+        return entries
+
     def advance(self, ready: Ready) -> None:
         """Confirm that all of ``ready`` is durable, and that its committed entries were applied or queued in order.
 
@@ -384,13 +402,16 @@ class RaftNode(RaftState):
         if self.outbox.taken_votes:
             self._count_own_votes()
         if ready.committed:
-            log.applied_to(ready.committed[-1].index)
-            if self._as_leader is not None and self._as_leader.uncommitted_bytes:
-                self._as_leader.reduce_uncommitted(ready.committed)
-            self._maybe_leave_joint()
+            self._applied(ready.committed)
         if self._delayed_snapshot is not None:
             message, self._delayed_snapshot = self._delayed_snapshot, None
             self.step(message)
+
+    def _applied(self, entries: Sequence[Entry]) -> None:
+        self.log.applied_to(entries[-1].index)
+        if self._as_leader is not None and self._as_leader.uncommitted_bytes:
+            self._as_leader.reduce_uncommitted(entries)
+        self._maybe_leave_joint()
 
     # --- messages ----------------------------------------------------------------------------------
 

@@ -44,6 +44,7 @@ class Watched:
         self.member_id = member_id
         self.term = 0
         self.commit = 0
+        self.written = 0  # the last index of the WAL
         self.applied = 0
         self.revision = 0
         self.told = 0  # the last index passed to Checks.applied()
@@ -156,6 +157,8 @@ class RunChecks:
         if index == watched.told:
             return
         watched.told = index
+        if index > watched.written:
+            raise Violation(f"{watched.name} applies entry {index}, but its log ends at {watched.written}")
         # Use the entry as it was written, because the log in memory may have been replaced since it was committed.
         entry, _ = self._entries[member.state.applier.applied_term, index]
         store = member.state.applier.store

@@ -146,6 +146,7 @@ class Process:
         self._member = member
         self.first_log_end = member.wal.node.log.last_index
         self._watched = Watched(self.machine.name, member.cluster.member_id)
+        self._watched.written = self.first_log_end
         member.state.applier.outcome = self._outcome
         member.events.applied_one = self._applied_one
         member.events.has_loaded = self.has_loaded
@@ -158,6 +159,8 @@ class Process:
         """Check entries that are written to the log."""
         self.machine.world.backups.logged(entries, self.machine.world.clock.wall_s())
         self._checked(self._checks.persists, entries, term_before)
+        if self._watched is not None:
+            self._watched.written = entries[-1].index
 
     def _acted(self) -> None:
         """Check the member's state; called after each of its calls."""

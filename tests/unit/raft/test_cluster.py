@@ -102,9 +102,13 @@ class Server:
         self.node.advance(ready)
 
     def go_on(self) -> None:
-        """Send messages that need not wait for the disk."""
+        """Do the work that need not wait for the disk."""
         messages, read_states = self.node.take_unsynced()
         self.cluster.send(messages)
+        for entry in self.node.take_durable():
+            if entry not in self.entries:
+                raise AssertionError(f"{self.number} applies {entry.index} before it has written it")
+            self.apply(entry)
         self.cluster.answer(read_states)
 
     def apply(self, entry: Entry) -> None:

@@ -102,6 +102,7 @@ class Fuzz:
                 self.finish(self.ready)
             case "unsynced":
                 self.sent([*node.take_unsynced()[0]])
+                node.take_durable()
             case "compact" if node.log.snapshot is None and self.ready is None:
                 node.log.compact(node.applied)
                 term = node.log.term(node.applied)

@@ -180,7 +180,7 @@ class CompactionTests(SynchronousTestCase):
         snapshot = Snapshot(SnapshotMeta(9, 3), b"state")
         log.restore(snapshot)
         self.assertEqual((log.last_index, log.last_term, log.committed), (9, 3, 9))
-        self.assertEqual((log.to_apply(), log.to_persist()), ((), ()))
+        self.assertEqual((log.to_apply(), log.to_persist()), ([], ()))
         self.assertTrue(log.maybe_append(9, 3, entries(10, 3)))
 
     def test_applied_never_goes_back_or_ahead(self) -> None:

@@ -6,7 +6,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.unit.raft.nodes import kinds, leader, make_node, settle, take
+from tests.unit.raft.nodes import acknowledge, change, follower, kinds, leader, make_node, settle, take
 from twistedkv.errors import InvariantError
 from twistedkv.pb import raft_pb2
 from twistedkv.raft.confchange import ConfChangeError, decode
@@ -85,7 +85,7 @@ class SingleVoterTests(SynchronousTestCase):
         node.propose([b"a", b"b"])
         ready = node.ready()
         self.assertEqual([entry.data for entry in ready.entries], [b"a", b"b"])
-        self.assertEqual((ready.committed, ready.must_sync, node.commit), ((), True, 1))
+        self.assertEqual((ready.committed, ready.must_sync, node.commit), ([], True, 1))
         node.advance(ready)
         self.assertEqual(node.commit, 3)
         ready = node.ready()
@@ -325,6 +325,66 @@ class FollowerTests(SynchronousTestCase):
         self.assertEqual((node.role, node.term, node.configuration.learners), (Role.FOLLOWER, 1, {1}))
 
 
+class DurableEntriesTests(SynchronousTestCase):
+    """Which entries may be applied during a write."""
+
+    def test_entries_that_are_committed_during_a_write(self) -> None:
+        """They can be applied at once if this node has written them. A quorum without this node is not enough."""
+        node = leader(1, 2, 3)
+        node.propose([b"a", b"b"])
+        settle(node)
+        node.propose([b"c"])
+        ready = node.ready()
+        self.assertEqual(node.take_durable(), ())
+        acknowledge(node, 2, 2)
+        self.assertEqual(node.take_durable(), [Entry(1, 2, b"a")])
+        acknowledge(node, 2, 4)
+        acknowledge(node, 3, 4)
+        self.assertEqual(node.take_durable(), [Entry(1, 3, b"b")])
+        self.assertEqual((node.take_durable(), node.applied, node.commit), ((), 3, 4))
+        node.advance(ready)
+        self.assertEqual(node.ready().committed, [Entry(1, 4, b"c")])
+
+    def test_entries_of_a_ready_that_were_taken_early(self) -> None:
+        """They are subtracted from the uncommitted bytes at once, and only once."""
+        node = leader(1, 2, 3, max_uncommitted_bytes=3)
+        node.propose([b"a", b"b"])
+        settle(node)
+        node.propose([b"c"])
+        acknowledge(node, 2, 2)
+        ready = node.ready()
+        self.assertEqual(ready.committed, [Entry(1, 2, b"a")])
+        self.assertEqual((node.take_durable(), ready.committed), ([Entry(1, 2, b"a")], []))
+        node.propose([b"d"])
+        node.advance(ready)
+        self.assertRaises(ProposalDropped, node.propose, [b"e"])
+
+    def test_a_membership_change_is_not_taken_early(self) -> None:
+        node = leader(1, 2, 3)
+        node.propose([b"a"])
+        node.propose_conf_change(change(raft_pb2.ConfChangeRemoveNode, 3))
+        node.propose([b"b"])
+        settle(node)
+        acknowledge(node, 2, 4)
+        ready = node.ready()
+        self.assertEqual(node.take_durable(), [Entry(1, 2, b"a")])
+        self.assertEqual((node.take_durable(), node.change_is_pending), ([], True))
+        self.assertEqual([entry.index for entry in ready.committed], [3, 4])
+
+    def test_a_replaced_entry_is_not_taken_early(self) -> None:
+        """The disk has another entry at this index, both before and after the write in progress."""
+        node = follower(1, 2, 3)
+        node.step(Message(MessageType.APPEND, 1, 2, term=1, index=1, log_term=1, entries=[Entry(1, 2, b"old")]))
+        settle(node)
+        node.step(Message(MessageType.APPEND, 1, 2, term=1, index=2, log_term=1, entries=[Entry(1, 3, b"old")]))
+        ready = node.ready()
+        entries = [Entry(2, 2, b"new")]
+        node.step(Message(MessageType.APPEND, 1, 3, term=2, index=1, log_term=1, entries=entries, commit=2))
+        self.assertEqual(node.take_durable(), ())
+        node.advance(ready)
+        self.assertEqual((node.take_durable(), node.commit), ((), 2))
+
+
 class LeaderTests(SynchronousTestCase):
     def test_only_entries_of_its_term_are_counted(self) -> None:
         """Raft §5.4.2, figure 8: an entry of an earlier term is not committed just because a majority has it."""
@@ -435,7 +495,7 @@ class SnapshotTests(SynchronousTestCase):
         snapshot = Snapshot(SnapshotMeta(10, 2, ConfState((1, 2, 3))), b"state")
         node.step(Message(MessageType.SNAPSHOT, 1, 2, term=2, snapshot=snapshot))
         ready = node.ready()
-        self.assertEqual((ready.snapshot, ready.hard_state, ready.committed), (snapshot, HardState(2, 0, 10), ()))
+        self.assertEqual((ready.snapshot, ready.hard_state, ready.committed), (snapshot, HardState(2, 0, 10), []))
         self.assertEqual([(m.type, m.index) for m in ready.responses], [(MessageType.APPEND_RESPONSE, 10)])
         self.assertEqual(node.applied, 0)
         node.advance(ready)

@@ -1,8 +1,8 @@
 """The drive loop: takes batches from the Raft node, writes them to the WAL, sends messages and applies entries.
 
 New proposals and messages that arrive during a disk write form the next batch, so there is group commit without a
-timer. A leader sends entries to its followers while it writes them to its own disk (Raft thesis §10.2.1). Heartbeats
-and reads do not wait for the disk either. Responses to a leader or a candidate are only sent after the write.
+timer. The rest continues during the write: proposals are sent (Raft thesis §10.2.1), entries of earlier batches are
+applied, and heartbeats and reads are answered. Responses to a leader or a candidate are only sent after the write.
 
 If another process may have taken over the WAL, the loop does nothing at all, as if this process was suspended.
 """
@@ -62,7 +62,6 @@ class RaftDriver:
         self._incoming = self.installer.incoming
         self._ownership = self.writer.ownership
         self._forwarded = self.replication.forwarded
-        self._applied_early: Ready | None = None  # The current batch, if its committed entries are being applied.
         # If this is true, the apply queue gets the next batch even if it has nothing to apply.
         self._is_upkeep_due = True
         self._is_deferring = False  # Whether _send_deferred() is scheduled.
@@ -110,7 +109,7 @@ class RaftDriver:
                 self.clients.check()
             with self.write_batch:
                 if self._busy:
-                    self._send_unsynced()
+                    self._run_while_busy()
                 else:
                     self._run()
         except Exception:
@@ -160,19 +159,17 @@ class RaftDriver:
             self.run()
 
     def _write(self, ready: Ready) -> None:
-        """Write a batch to the WAL.
-
-        Its committed entries are applied at once if they are already in our own WAL on disk. Otherwise a crash could
-        leave a database that is ahead of its WAL.
-        """
-        committed = ready.committed
-        if committed and committed[-1].index <= self.node.log.stable:
-            self._note_members(committed)
-            self.apply_queue.add(committed)
-            self._applied_early = ready
+        """Write a batch to the WAL."""
+        if self.node.log.applied < self.node.log.stable:  # This test saves a sole member a call for every batch.
+            self._apply_durable()
         self.write_batch.flush()  # Send the answers so far without waiting for the disk.
         if self.writer.append(ready, self._durable):
             self._handle(ready)
+
+    def _apply_durable(self) -> None:
+        """Apply the committed entries that are in our own WAL. With others, a crash could leave the database ahead."""
+        if entries := self.node.take_durable():
+            self.apply_queue.add(entries)
 
     def _note_members(self, committed: Sequence[Entry]) -> None:
         """Report membership changes to Raft. This must happen before ``advance()`` and before they are applied."""
@@ -189,7 +186,8 @@ class RaftDriver:
             self._handle(ready)
             self._run()
 
-    def _send_unsynced(self) -> None:
+    def _run_while_busy(self) -> None:
+        """Do the work that need not wait for the disk."""
         soft_state = self.node.take_soft_state()
         if soft_state is not None:
             self._on_soft_state(soft_state)  # Otherwise a leader that was replaced would go on renewing leases.
@@ -197,9 +195,13 @@ class RaftDriver:
             self._continue_reads()
         if self._forwarded.held:
             self._forwarded.pass_on()
+        # A stuck member could not answer these writes, and none could be repeated after a snapshot that is installed.
+        if self.proposals.has_pending and not (self.watchdog.is_stuck or self.installer.busy):
+            self.proposals.propose_pending()
         messages, read_states = self.node.take_unsynced()
         if messages:
             self.replication.send(messages)
+        self._apply_durable()
         self._answer_reads(read_states)
         self._schedule_deferred()
 
@@ -218,8 +220,7 @@ class RaftDriver:
         """Finish a batch that is on disk: send its responses and apply its committed entries."""
         if ready.responses:
             self.replication.send(ready.responses)
-        committed = () if ready is self._applied_early else ready.committed
-        self._applied_early = None
+        committed = ready.committed
         self._note_members(committed)
         self.node.advance(ready)
         if self._incoming.waiting:

@@ -9,6 +9,7 @@ from twistedkv.errors import InvariantError, LostEntriesError, StoppedError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest
 from twistedkv.raft.messages import Message, MessageType, Snapshot, SnapshotMeta
+from twistedkv.raft.state import StuckReason
 
 
 class FollowerTests(RaftDriverCase):
@@ -74,6 +75,35 @@ class FollowerTests(RaftDriverCase):
         self.assertEqual(self.member.state.applier.applied_index, 3)
         worker.release()
         self.assertEqual(self.member.state.applier.applied_index, 5)
+
+    def test_a_commit_during_a_disk_write(self) -> None:
+        """Entries that are on disk are applied at once, and the others after the write."""
+        self.append(b"", b"")
+        self.turn()
+        worker = self.station.slow_disk()
+        self.append(b"", commit=4)
+        self.turn()
+        self.hear(MessageType.HEARTBEAT, commit=6)
+        self.turn()
+        self.assertEqual(self.member.state.applier.applied_index, 5)
+        worker.release()
+        self.assertEqual(self.member.state.applier.applied_index, 6)
+
+    def test_a_put_is_forwarded_during_a_disk_write(self) -> None:
+        """That ends when the member is stuck, because it could not answer."""
+        worker = self.station.slow_disk()
+        self.append(b"")
+        self.turn()
+        self.station.put(b"k")
+        self.assertEqual(self.turn(), [MessageType.PROPOSE])
+        for _ in range(65):
+            self.hear(MessageType.HEARTBEAT)
+            self.clock.advance(0.1)
+        self.assertIs(self.member.wal.node.stuck, StuckReason.WRITING)
+        self.station.put(b"k")
+        self.assertNotIn(MessageType.PROPOSE, self.turn())
+        worker.release()
+        self.assertIn(MessageType.PROPOSE, [message.type for message in self.peers.sent])
 
     def test_an_impossible_commit_index(self) -> None:
         """A commit index above the entries that this member has acknowledged stops the member."""
@@ -222,6 +252,19 @@ class LeaderTests(RaftDriverCase):
         self.assertFalse(second.done)
         worker.release()
         self.station.acknowledge(self.clock, 2)
+        self.assertEqual(second.revision, 3)
+
+    def test_puts_do_not_wait_for_the_writes_of_others(self) -> None:
+        """The second put is sent while the first is written, and the first is answered while the second is."""
+        worker = self.station.slow_disk()
+        first = self.station.put(b"k")
+        self.turn()
+        second = self.station.put(b"k")
+        self.assertEqual(self.turn(), [MessageType.APPEND])
+        worker.step()
+        self.station.acknowledge(self.clock, 2)
+        self.assertEqual((first.revision, second.done), (2, False))
+        worker.release()
         self.assertEqual(second.revision, 3)
 
     def test_heartbeats_during_a_disk_write(self) -> None:
