@@ -95,7 +95,7 @@ class RaftNode(RaftState):
 
     @property
     def applied(self) -> int:
-        """The highest index that the driver has confirmed with :meth:`advance`."""
+        """The highest index that the driver has confirmed with :meth:`advance`, or got from :meth:`take_durable`."""
         return self.log.applied
 
     @property

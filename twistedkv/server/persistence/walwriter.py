@@ -1,7 +1,7 @@
 """Writes the WAL: on the reactor's thread if the disk is fast and the batch small, otherwise on the WAL's own thread.
 
-Operations on the WAL run one at a time. During one, :attr:`WALWriter.busy` is true and the drive loop waits; proposals
-that arrive meanwhile form the next batch. If the disk is full or the WAL's server does not answer, the batch is retried
+Operations on the WAL run one at a time. During one, :attr:`WALWriter.busy` is true and the next batch waits; proposals
+that arrive meanwhile become part of it. If the disk is full or the WAL's server does not answer, the batch is retried
 until it is written.
 
 Syncing on another thread costs two switches of the interpreter lock, which take longer than a fast sync. Even with

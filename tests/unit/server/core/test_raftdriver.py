@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred
 
+from tests.support.members.nopeers import NoPeers
 from tests.unit.server.core.raftdrivercase import LEADER, ME, RaftDriverCase
 from twistedkv.errors import InvariantError, LostEntriesError, StoppedError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
@@ -88,6 +89,25 @@ class FollowerTests(RaftDriverCase):
         self.assertEqual(self.member.state.applier.applied_index, 5)
         worker.release()
         self.assertEqual(self.member.state.applier.applied_index, 6)
+
+    def test_a_restart_with_a_wal_that_is_truncated_beyond_its_commit_index(self) -> None:
+        """The WAL learns of a commit during a write only with the next batch, which a crash may prevent."""
+        self.append(b"", b"")
+        self.turn()
+        worker = self.station.slow_disk()
+        self.append(b"")
+        self.turn()
+        self.hear(MessageType.HEARTBEAT, commit=5)
+        self.turn()
+        truncated = Deferred.fromCoroutine(self.member.wal.compactor.truncate(self.member.state.applier.describe()))
+        worker.step()
+        worker.step()
+        self.successResultOf(truncated)
+        self.station.crash()
+        self.member = self.station.open(self.clock, NoPeers)
+        self.member.start()
+        log = self.member.wal.node.log
+        self.assertEqual((log.compacted, log.committed, log.last_index), (5, 5, 6))
 
     def test_a_put_is_forwarded_during_a_disk_write(self) -> None:
         """That ends when the member is stuck, because it could not answer."""
