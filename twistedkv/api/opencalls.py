@@ -90,8 +90,9 @@ class OpenCalls:
 
     def _refusal(self, call: Call, previous_revision: int) -> KVError | None:
         try:
-            # A signed token that was out of date before this change must not become valid by it.
-            if call.caller.user and call.caller.revision == previous_revision:
+            # A signed token that was out of date before this change must not become valid by it. And after a snapshot,
+            # the name in a revoked certificate may be that of a later user.
+            if call.caller.user and call.caller.revision == previous_revision and not self.access.is_revoked(call.peer):
                 call.caller = Caller(call.caller.user, self._auth.revision)
                 self.access.check_caller(call)
             else:

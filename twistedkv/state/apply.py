@@ -332,8 +332,8 @@ class Applier:
         self.downgrade = state.downgrade
         self.v2.restore(state.v2)
         self.v2.hub.restored(state.v2.hub.history)
-        self.auth.restore(state.auth)
         self.registry.restore(state.registry)
+        self.auth.restore(state.auth)  # This checks open calls again, so it needs the revoked certificates.
         if self.feature_level >= QUOTAS and (state.feature_level < QUOTAS or not state.series):
             # A snapshot from a member of etcd has no quotas, or those of a snapshot that it received long ago.
             self.quotas.keep(state.quotas, self.auth.has_user, self.store.record)

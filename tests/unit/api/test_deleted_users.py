@@ -14,6 +14,7 @@ from twistedkv.errors import InvalidAuthManagementError, PermissionDeniedError, 
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.certificates_pb2 import Issued, Record
+from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.cluster.levels import CERTIFICATE_REGISTRY, level_entry
 
 READ = Permission(permType=Permission.READ, key=b"k")
@@ -52,6 +53,20 @@ class DeletedUserTests(SynchronousTestCase):
         self.member.answer("UserAdd", pb.AuthUserAddRequest(name="ann", password="pw"), "root")
         self.member.answer("UserGrantRole", pb.AuthUserGrantRoleRequest(user="ann", role="ann"), "root")
         self.assertIsInstance(self.read(), UserEmptyError)
+
+    def test_user_that_a_snapshot_replaces(self) -> None:
+        """The member sees no deletion, and the later user may have the same password, or none."""
+        member, request = self.member, pb.RangeRequest(key=b"k").SerializeToString()
+        member.member.state.database.flush()
+        later = load_state(member.backend, member.member.config)
+        later.auth.apply(pb.AuthRoleAddRequest(name="other"))
+        later.registry.revoked.add(described(self.ann).key)
+        member.follow(2)  # so that the stream waits before it reads
+        call = RecordedCall(member.methods["RangeStream"], request)
+        call.peer = peer_with(self.ann)
+        self.assertFalse(call.run().done)
+        member.applier.restore(later)
+        self.assertIsInstance(call.error, UserEmptyError)
 
     def test_refused(self) -> None:
         """A deletion that is refused revokes nothing."""
