@@ -192,13 +192,13 @@ ten-million: .venv/.dev ## Start a member with ten million keys on each storage,
 takeover: .venv/.dev etcd ## Replace a stopped etcd cluster that has a million keys, in less than a minute.
 	$(PY) -m bench.takeover
 
-bench-headline: .venv/.dev etcd ## Measure the rates and CPU times of docs/performance.md, and draw its chart, in under 30 minutes. Needs h2load.
-	$(PY) -m bench.headline --generators=benchmark --pairs=5 --chart=docs/images/performance.svg
-	$(PY) -m bench.lightload
+bench-headline: .venv/.dev etcd ## Compare latency, failover and throughput with etcd, and draw README's chart, in under 30 minutes. Needs root.
+	$(PY) -m bench.headline --chart=docs/images/performance.svg
 
 bench: bench-headline ## Compare a member with etcd, also under Kubernetes, the storages with each other, and the clients with their peers. Needs h2load and valgrind.
+	$(PY) -m bench.lightload
 	for feature in encryption shipping; do $(PY) -m bench.headline --baseline=twistedkv --candidate=$$feature \
-		--generators=h2load --loads=put-10x20 --members=1 --seconds=10 --pairs=5 || exit; done
+		--tables=saturated --seconds=10 || exit; done
 	$(PY) -m bench
 	$(PY) -m bench --members=3 --rows=put-50x1,range-50x1
 	$(PY) -m bench.clients

@@ -18,5 +18,5 @@ class TwoPortEtcdProcess(EtcdProcess):
         return free_ports(1)[0]
 
     def _command(self) -> list[str]:
-        url = f"{'https' if self.tls else 'http'}://127.0.0.1:{self.http_port}"
+        url = f"{'https' if self.tls else 'http'}://{self.host}:{self.http_port}"
         return [*super()._command(), "--listen-client-http-urls", url]

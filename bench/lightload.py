@@ -13,16 +13,17 @@ from collections.abc import Mapping, Sequence
 from threading import Event
 from typing import Final
 
+from bench.headline.clusters import SERVERS, Server, Setup, started_cluster
 from bench.headline.generators import H2load, Load, LoadFailed, Method
 from bench.headline.report import Ratio, median_pair
-from bench.headline.runs import SERVERS, Row, Server, started_cluster, total_cpu_s
+from bench.headline.runs import total_cpu_s
 from bench.report import machine, markdown
 from tests.support.servers.cluster import ClusterOfProcesses
 
 # The rates are in reads per second. A cluster is measured idle last, when the work of its start is over.
 RATES: Final = (200, 10, 0)
 
-_MEMBERS: Final = 3
+_SETUP: Final = Setup(members=3, demands_certificate=False)  # h2load cannot present one
 _WARM_UP_S: Final = 2.0
 _LEAST_SHARE: Final = 0.9  # This share of the reads must be answered, or a slow server would look cheap.
 
@@ -31,20 +32,16 @@ Shares = Mapping[int, float]  # of one core, for all members together, by the ra
 
 def run(server: Server, seconds: float) -> Shares:
     """Serve each rate for so many seconds on a new cluster."""
-    with started_cluster(Row(H2load(), _reads(RATES[0]), _MEMBERS), server) as cluster:
+    with started_cluster(_SETUP, server) as cluster:
         _measure(cluster, RATES[0], _WARM_UP_S)
         return {rate: _measure(cluster, rate, seconds) for rate in RATES}
-
-
-def _reads(rate: int) -> Load:
-    return Load(Method.RANGE, connections=1, streams=1, per_second=rate)
 
 
 def _measure(cluster: ClusterOfProcesses, rate: int, seconds: float) -> float:
     leader = cluster.leader()
     began_s, before_s = time.monotonic(), total_cpu_s(cluster.members)
     if rate:
-        sent = H2load().send(leader, _reads(rate), seconds, None)
+        sent = H2load().send(leader, Load(Method.RANGE, connections=1, per_second=rate), seconds, None)
         if sent.rate < _LEAST_SHARE * rate:
             raise LoadFailed(f"only {sent.rate:.0f} of {rate} reads a second were answered")
     else:

@@ -1,1 +1,1 @@
-"""The headline figures: runs with load generators that are not ours."""
+"""The headline figures: twistedkv beside etcd, mostly as clusters run in production."""

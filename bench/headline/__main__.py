@@ -1,96 +1,67 @@
-"""``python -m bench.headline``: compare two servers under the load of h2load and of etcd's ``benchmark``.
+"""``python -m bench.headline``: compare two servers by latency, failover and throughput.
 
 Each run starts a new cluster. The two runs of a pair follow each other, so that a machine that gets slower or faster
-does so for both, and the next pair begins with the other server. The table goes to standard output, progress to
-standard error.
+does so for both, and the next pair begins with the other server. The tables go to standard output, progress to
+standard error. Tables whose members are apart need root, to create network namespaces.
 """
 
 from __future__ import annotations
 
 import argparse
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from itertools import product
 from pathlib import Path
-from typing import Final, TypeVar
 
-from bench.headline.generators import EtcdBenchmark, Generator, H2load, Load, Method
-from bench.headline.report import Pairs, chart, table
-from bench.headline.runs import SERVERS, Row, Server, run
+from bench.headline.clusters import SERVERS, Server
+from bench.headline.report import Pairs, Results, as_markdown, cell, chart
+from bench.headline.tables import DEFAULT_TABLES, TABLES, Table
 from bench.report import machine
-
-T = TypeVar("T")
-
-_GENERATORS: Final[Mapping[str, Generator]] = {each.name: each for each in (H2load(), EtcdBenchmark())}
-_LOADS: Final = {
-    load.name: load for method in Method for load in (Load(method, 50, 1), Load(method, 10, 20), Load(method, 1, 1))
-}
-# Three members and a generator with many clients would mostly measure how four processes share the machine's cores.
-_DEFAULT_LOADS: Final = {1: [*_LOADS.values()], 3: [_LOADS["put-1x1"], _LOADS["range-1x1"]]}
-_MEMBERS: Final = {str(members): members for members in _DEFAULT_LOADS}
+from tests.support.servers.network import can_create_namespaces, run_in_new_network
 
 
-def measure(rows: Sequence[Row], baseline: Server, candidate: Server, seconds: float, pairs: int) -> list[Pairs]:
-    """Run all rows, and then all again, so that a bad minute of the machine does not spoil all pairs of a row."""
-    results = [Pairs(row) for row in rows]
-    for turn, result in product(range(pairs), results):
-        sides = [(baseline, result.baseline), (candidate, result.candidate)]
+def measure(tables: Sequence[Table], baseline: Server, candidate: Server, seconds: float, pairs: int) -> Results:
+    """Run all experiments, and then all again, so that a bad minute of the machine does not spoil all pairs of one."""
+    rows = {experiment: (table, title) for table in tables for title, experiment in table.rows.items()}
+    results = {experiment: Pairs() for experiment in rows}
+    for turn, (experiment, (table, title)) in product(range(pairs), rows.items()):
+        sides = [(baseline, results[experiment].baseline), (candidate, results[experiment].candidate)]
         for server, runs in reversed(sides) if turn % 2 else sides:
-            done = run(result.row, server, seconds)
-            runs.append(done)
-            sys.stderr.write(
-                f"pair {turn + 1} of {pairs}, {result.title}: {server.name} {done.rate:,.0f}/s "
-                f"for {done.seconds:.0f} s, {done.cpu_us:,.1f} µs each\n"
-            )
+            if experiment.setup.round_trip_ms:
+                runs.append(run_in_new_network(experiment.run, server, seconds))
+            else:
+                runs.append(experiment.run(server, seconds))
+            figure = f"{cell(table.compared, runs[-1:])} {table.compared.title}"
+            sys.stderr.write(f"pair {turn + 1} of {pairs}: {table.title}: {title}: {server.name} {figure}\n")
     return results
 
 
 def main(arguments: list[str]) -> int:
-    """Run the measurements and print the table; the exit status."""
+    """Run the measurements and print the tables; the exit status."""
     parser = argparse.ArgumentParser(prog="python -m bench.headline", description=__doc__)
-    _add_list(parser, "--generators", _GENERATORS)
-    parser.add_argument(
-        "--loads",
-        type=_chooser(_LOADS),
-        help=f"some of {','.join(_LOADS)}; by default all for one member, and those with one client for three",
-    )
-    _add_list(parser, "--members", _MEMBERS)
+    parser.add_argument("--tables", nargs="+", choices=TABLES, default=DEFAULT_TABLES, help="default: %(default)s")
     parser.add_argument("--baseline", choices=SERVERS, default="etcd")
     parser.add_argument("--candidate", choices=SERVERS, default="twistedkv")
-    parser.add_argument("--seconds", type=float, default=7.0, help="of load in each run, at least")
-    parser.add_argument("--pairs", type=int, default=3, help="of runs for each row")
-    parser.add_argument("--chart", type=Path, help="draw the ratios into this SVG file")
+    parser.add_argument("--seconds", type=float, default=4.0, help="of load in each run, at least")
+    parser.add_argument("--pairs", type=int, default=5, help="of runs for each row")
+    parser.add_argument("--chart", type=Path, help="draw the tables into this SVG file")
     chosen = parser.parse_args(arguments)
     if chosen.seconds <= 0 or chosen.pairs < 1:
         parser.error("--seconds and --pairs must be above 0")
-    rows = [
-        Row(generator, load, members)
-        for members, generator in product(chosen.members, chosen.generators)
-        for load in chosen.loads or _DEFAULT_LOADS[members]
-    ]
-    results = measure(rows, SERVERS[chosen.baseline], SERVERS[chosen.candidate], chosen.seconds, chosen.pairs)
+    distant = [name for name in chosen.tables if any(row.setup.round_trip_ms for row in TABLES[name].rows.values())]
+    if distant and not can_create_namespaces():
+        parser.error(f"these tables need root, to create network namespaces: {', '.join(distant)}")
+    tables = [TABLES[name] for name in chosen.tables]
+    results = measure(tables, SERVERS[chosen.baseline], SERVERS[chosen.candidate], chosen.seconds, chosen.pairs)
+    for table in tables:
+        sys.stdout.write(f"{as_markdown(table, results)}\n\n")
     sys.stdout.write(
-        f"{table(results)}\n\nEach cell has {chosen.baseline} / {chosen.candidate}, from the median one of "
-        f"{chosen.pairs} pairs of runs of at least {chosen.seconds:g} s. {machine()}.\n"
+        f"Each cell has {chosen.baseline} / {chosen.candidate}, from the median one of {chosen.pairs} pairs of runs. "
+        f"Each load lasts at least {chosen.seconds:g} s. {machine()}.\n"
     )
     if chosen.chart:
-        chosen.chart.write_text(chart(results, chosen.baseline, chosen.candidate, machine()))
+        chosen.chart.write_text(chart(tables, results, (chosen.baseline, chosen.candidate), machine()))
     return 0
-
-
-def _add_list(parser: argparse.ArgumentParser, flag: str, known: Mapping[str, T]) -> None:
-    names = ",".join(known)
-    parser.add_argument(flag, type=_chooser(known), default=names, help=f"some of {names}; by default all")
-
-
-def _chooser(known: Mapping[str, T]) -> Callable[[str], list[T]]:
-    def choose(text: str) -> list[T]:
-        try:
-            return [known[name] for name in text.split(",")]
-        except KeyError as error:
-            raise argparse.ArgumentTypeError(f"there is no {error}; choose from {', '.join(known)}") from None
-
-    return choose
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 import subprocess
 from contextlib import closing
@@ -22,8 +23,7 @@ VALUE: Final = bytes(range(256))
 KEY_SPACE: Final = 100_000  # The number of distinct keys in the puts of ``benchmark``.
 
 # A first run sends this many requests for each request in flight, to find out how many a run needs.
-_FIRST_REQUESTS: Final = 200
-_MOST_FIRST_REQUESTS: Final = 10_000
+_FIRST_REQUESTS: Final = 10
 _MARGIN: Final = 1.25  # With this margin, a run that is a little faster than the one before is still long enough.
 
 
@@ -40,20 +40,8 @@ class Load:
 
     method: Method
     connections: int
-    streams: int  # requests in flight on each connection
-    per_second: int | None = None  # on each connection, for h2load only; None: as many as possible
-
-    @property
-    def name(self) -> str:
-        """On the command line."""
-        return f"{self.method.value.lower()}-{self.connections}x{self.streams}"
-
-    @property
-    def title(self) -> str:
-        """In tables."""
-        if self.connections * self.streams == 1:
-            return f"{self.method.value}, one sequential client"
-        return f"{self.method.value}, {self.connections} connections x {self.streams}"
+    streams: int = 1  # requests in flight on each connection
+    per_second: int | None = None  # on each connection; None: as many as possible
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +50,7 @@ class Sent:
 
     requests: int  # that have succeeded
     seconds: float
+    median_ms: float | None = None
     p99_ms: float | None = None
 
     @property
@@ -78,7 +67,6 @@ class Generator(Protocol):
     """A program that sends requests."""
 
     name: str
-    has_certificate: bool  # it can present a client's certificate
 
     def send(self, server: ServerProcess, load: Load, seconds: float, rate: float | None) -> Sent:
         """Send requests for about so many seconds.
@@ -89,10 +77,9 @@ class Generator(Protocol):
 
 
 class H2load:
-    """Sends the same request again and again, and needs little CPU time for that."""
+    """Sends the same request again and again, and needs little CPU time for that. It has no client certificate."""
 
     name = "h2load"
-    has_certificate = False
 
     def send(self, server: ServerProcess, load: Load, seconds: float, rate: float | None) -> Sent:
         request = PutRequest(key=KEY, value=VALUE) if load.method is Method.PUT else RangeRequest(key=KEY)
@@ -119,13 +106,11 @@ class EtcdBenchmark:
     """Uses etcd's client, as real programs do. That can take more CPU time than the server does."""
 
     name = "benchmark"
-    has_certificate = True
 
     def send(self, server: ServerProcess, load: Load, seconds: float, rate: float | None) -> Sent:
         assert server.tls is not None
         in_flight = load.connections * load.streams
-        first = min(_FIRST_REQUESTS * in_flight, _MOST_FIRST_REQUESTS)
-        total = first if rate is None else round(rate * seconds * _MARGIN)
+        total = _FIRST_REQUESTS * in_flight if rate is None else math.ceil(rate * seconds * _MARGIN)
         if load.method is Method.PUT:
             command = ["put", f"--key-space-size={KEY_SPACE}", f"--val-size={len(VALUE)}"]
         else:
@@ -137,6 +122,7 @@ class EtcdBenchmark:
             f"--total={total}",
             f"--conns={load.connections}",
             f"--clients={in_flight}",
+            f"--rate={(load.per_second or 0) * load.connections}",
             f"--endpoints={server.endpoint}",
             f"--cacert={server.tls.ca}",
             f"--cert={server.tls.client_cert}",
@@ -165,8 +151,12 @@ def read_benchmark(report: str, total: int) -> Sent:
     if "Error distribution" in report:
         raise LoadFailed(report)
     seconds = float(_found(r"Total:\s+(\S+) secs", report))
-    slowest = re.search(r"99% in (\S+) secs", report)  # is missing after fewer than 100 requests
-    return Sent(total, seconds, float(slowest[1]) * 1000 if slowest else None)
+    return Sent(total, seconds, _percentile_ms(50, report), _percentile_ms(99, report))
+
+
+def _percentile_ms(percent: int, report: str) -> float | None:
+    found = re.search(rf" {percent}% in (\S+) secs", report)  # is missing after too few requests
+    return float(found[1]) * 1000 if found else None
 
 
 def _read(server: ServerProcess) -> bytes:

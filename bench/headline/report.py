@@ -1,18 +1,21 @@
-"""The runs of two servers as a Markdown table, and as a chart."""
+"""The runs of two servers as Markdown tables, and as a chart."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from html import escape
 from statistics import median_low
-from typing import TypeVar
+from typing import Any, Final, TypeVar
 
-from bench.headline.runs import Row, Run
+from bench.headline.tables import Column, Experiment, Table
 from bench.report import markdown
 
 T = TypeVar("T")
+
+_COLOURS: Final = ("#a9b0b2", "#2a8c82")  # of the baseline and the candidate
+_WIDTH, _BARS_X, _LONGEST_BAR, _BAR_HEIGHT = 760, 250, 440, 12
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +29,7 @@ class Ratio:
     @classmethod
     def of(cls, baseline: Iterable[float], candidate: Iterable[float]) -> Ratio:
         """The candidate's figures as multiples of the baseline's figures with the same position."""
-        ratios = [ours / theirs for theirs, ours in zip(baseline, candidate, strict=True)]
+        ratios = [_quotient(ours, theirs) for theirs, ours in zip(baseline, candidate, strict=True)]
         return cls(median_low(ratios), min(ratios), max(ratios))
 
     def __str__(self) -> str:
@@ -35,77 +38,96 @@ class Ratio:
 
 def median_pair(baseline: Iterable[T], candidate: Iterable[T], figure: Callable[[T], float]) -> tuple[T, T]:
     """The two runs whose figures have the median ratio. Separate medians of both sides could have another quotient."""
-    pairs = sorted(zip(baseline, candidate, strict=True), key=lambda pair: figure(pair[1]) / figure(pair[0]))
+
+    def order(pair: tuple[T, T]) -> tuple[float, float]:
+        theirs, ours = map(figure, pair)
+        return _quotient(ours, theirs), theirs
+
+    pairs = sorted(zip(baseline, candidate, strict=True), key=order)
     return pairs[(len(pairs) - 1) // 2]
+
+
+def _quotient(ours: float, theirs: float) -> float:
+    if not theirs:
+        return math.inf if ours else 1.0
+    return ours / theirs
 
 
 @dataclass(slots=True)
 class Pairs:
-    """The runs of one row. Two runs with the same position followed each other."""
+    """The results of one experiment. Two with the same position are from runs that followed each other."""
 
-    row: Row
-    baseline: list[Run] = field(default_factory=list)
-    candidate: list[Run] = field(default_factory=list)
+    baseline: list[Any] = field(default_factory=list)
+    candidate: list[Any] = field(default_factory=list)
 
-    @property
-    def title(self) -> str:
-        """The load and its generator."""
-        members = f", {self.row.members} members" if self.row.members > 1 else ""
-        return f"{self.row.generator.name}{members}: {self.row.load.title}"
-
-    def ratio(self, figure: Callable[[Run], float]) -> Ratio:
+    def ratio(self, column: Column) -> Ratio:
         """A figure of the candidate as a multiple of the baseline's."""
-        return Ratio.of(map(figure, self.baseline), map(figure, self.candidate))
+        return Ratio.of(map(column.figure, self.baseline), map(column.figure, self.candidate))
 
-    def figures(self, figure: Callable[[Run], float | None], style: str) -> str:
-        """A figure of both runs in the pair with the median ratio of rates; a dash if the generator lacks it."""
-        values = [figure(run) for run in median_pair(self.baseline, self.candidate, _rate)]
-        return "-" if None in values else " / ".join(format(value, style) for value in values)
+    def median(self, column: Column) -> tuple[Any, Any]:
+        """The pair with the median ratio of a figure."""
+        return median_pair(self.baseline, self.candidate, column.figure)
 
 
-def table(results: Sequence[Pairs]) -> str:
-    """A cell with two figures has the baseline's first."""
-    return markdown(
+Results = Mapping[Experiment, Pairs]
+
+
+def cell(column: Column, results: Iterable[Any]) -> str:
+    """A figure of each result; a dash if the generator lacks it."""
+    figures = [column.figure(result) for result in results]
+    return "-" if None in figures else " / ".join(format(figure, column.style) for figure in figures)
+
+
+def as_markdown(table: Table, results: Results) -> str:
+    """Each row shows its median pair. A cell with two figures has the baseline's first."""
+    rows = [[table.title, table.compared.title, "ratio", *(column.title for column in table.details)]]
+    for title, experiment in table.rows.items():
+        pairs = results[experiment]
+        shown = pairs.median(table.compared)
+        details = [cell(column, shown) for column in table.details]
+        rows.append([title, cell(table.compared, shown), str(pairs.ratio(table.compared)), *details])
+    return markdown(list(zip(*rows, strict=True)))
+
+
+def chart(tables: Sequence[Table], results: Results, names: Sequence[str], footer: str) -> str:
+    """An SVG image with two bars for the median pair of each row. The bars of a table have the same scale.
+
+    Args:
+        names: of the baseline and the candidate.
+    """
+    parts, y = [], 14
+    for number, (name, colour) in enumerate(zip(names, _COLOURS, strict=True)):
+        parts.append(_bar(_BARS_X + 120 * number, y, 28, colour, name))
+    y += _BAR_HEIGHT
+    for table in tables:
+        column, y = table.compared, y + 24
+        parts.append(
+            f'<text x="16" y="{y}"><tspan font-weight="bold">{escape(table.title)}:</tspan> {escape(column.title)} '
+            f"({'higher' if column.is_higher_better else 'lower'} is better)</text>"
+        )
+        rows = {title: results[experiment].median(column) for title, experiment in table.rows.items()}
+        highest = max(column.figure(result) for pair in rows.values() for result in pair) or 1
+        for title, pair in rows.items():
+            y += 8
+            parts.append(f'<text x="{_BARS_X - 10}" y="{y + _BAR_HEIGHT + 4}" text-anchor="end">{escape(title)}</text>')
+            for result, colour in zip(pair, _COLOURS, strict=True):
+                length = _LONGEST_BAR * column.figure(result) / highest
+                parts.append(_bar(_BARS_X, y, length, colour, cell(column, [result])))
+                y += _BAR_HEIGHT
+    return "\n".join(
         [
-            ["load", *(pairs.title for pairs in results)],
-            ["per second", *(pairs.figures(_rate, ",.0f") for pairs in results)],
-            ["ratio of rates", *(str(pairs.ratio(_rate)) for pairs in results)],
-            ["CPU µs", *(pairs.figures(lambda run: run.cpu_us, ",.0f") for pairs in results)],
-            ["p99 ms", *(pairs.figures(lambda run: run.p99_ms, ".1f") for pairs in results)],
-            ["generator", *(pairs.figures(lambda run: run.generator_share, ".0%") for pairs in results)],
+            f'<svg xmlns="http://www.w3.org/2000/svg" width="{_WIDTH}" height="{y + 40}" font-family="sans-serif" '
+            'font-size="13" fill="#1c2526">',
+            '<rect width="100%" height="100%" fill="white"/>',
+            *parts,
+            f'<text x="16" y="{y + 28}" font-size="11">{escape(footer)}</text>',
+            "</svg>\n",
         ]
     )
 
 
-def chart(results: Sequence[Pairs], baseline: str, candidate: str, subtitle: str) -> str:
-    """An SVG image with a bar for the median ratio of each row, and a line from the lowest to the highest."""
-    ratios = {pairs.title: pairs.ratio(_rate) for pairs in results}
-    width, left, top, row = 860, 380, 84, 22
-    bottom = top + row * len(ratios)
-    unit = (width - left - 16) / math.ceil(max(ratio.highest for ratio in ratios.values()))
-    parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{bottom + 16}" font-family="sans-serif" '
-        'font-size="13" fill="#1c2526">',
-        '<rect width="100%" height="100%" fill="white"/>',
-        f'<text x="16" y="26" font-size="16">Rate of {candidate} as a multiple of the rate of {baseline}: '
-        "median, lowest and highest</text>",
-        f'<text x="16" y="46">{escape(subtitle)}</text>',
-    ]
-    for number, (title, ratio) in enumerate(ratios.items()):
-        y, colour = top + number * row, "#5eb5ab" if ratio.median >= 1 else "#e0a060"
-        lowest, highest = left + ratio.lowest * unit, left + ratio.highest * unit
-        parts += [
-            f'<text x="{left - 10}" y="{y + 15}" text-anchor="end">{escape(title)}</text>',
-            f'<rect x="{left}" y="{y + 3}" width="{ratio.median * unit:.0f}" height="{row - 6}" fill="{colour}"/>',
-            f'<path d="M{lowest:.0f} {y + 7}v8m0 -4H{highest:.0f}m0 -4v8" stroke="#1c2526" fill="none"/>',
-            f'<text x="{left + 6}" y="{y + 15}">{ratio.median:.2f}</text>',
-        ]
-    parts += [
-        f'<path d="M{left + unit:.0f} {top - 6}V{bottom + 4}" stroke="#1c2526" stroke-dasharray="4 3"/>',
-        f'<text x="{left + unit:.0f}" y="{top - 12}" text-anchor="middle">{baseline} = 1</text>',
-    ]
-    return "\n".join([*parts, "</svg>\n"])
-
-
-def _rate(run: Run) -> float:
-    return run.rate
+def _bar(x: int, y: int, length: float, colour: str, label: str) -> str:
+    return (
+        f'<rect x="{x}" y="{y}" width="{length:.0f}" height="{_BAR_HEIGHT - 1}" fill="{colour}"/>'
+        f'<text x="{x + length + 5:.0f}" y="{y + _BAR_HEIGHT - 2}" font-size="11">{escape(label)}</text>'
+    )

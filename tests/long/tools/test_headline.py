@@ -5,36 +5,45 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
-from dataclasses import replace
+from contextlib import closing
 from pathlib import Path
 from xml.etree import ElementTree
 
-from twisted.trial.unittest import SynchronousTestCase
+from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
+from bench.headline.clusters import SERVERS, Server, Setup, started_cluster
+from bench.headline.failover import CLIENTS, Failover, longest_gap_s
 from bench.headline.generators import EtcdBenchmark, H2load, Load, LoadFailed, Method, read_h2load
-from bench.headline.report import Pairs, Ratio
-from bench.headline.runs import SERVERS, Row, Run, Server, run
+from bench.headline.report import Pairs, Ratio, cell
+from bench.headline.runs import LoadTest
+from bench.headline.tables import Column
 from bench.lightload import RATES
 from tests import ROOT
+from tests.support.clients.v3 import GrpcioClient
+from tests.support.servers.network import can_create_namespaces, run_in_new_network
 from tests.support.servers.processes import TwistedkvProcess
+from twistedkv.pb.rpc_pb2 import AuthUserListRequest
+
+PERMISSION_DENIED = 7
+FIGURE = Column("figure", float, ".0f")
 
 
 class HeadlineTests(SynchronousTestCase):
     def test_a_short_run(self) -> None:
-        """Each generator gets answers from both servers, and each row has a bar in the chart."""
+        """Each generator gets answers from both servers, and the chart has the figures of each row."""
         chart = Path(self.mktemp()).absolute()
-        options = ("--loads=put-10x20,range-1x1", "--members=1", "--seconds=0.5", "--pairs=1", f"--chart={chart}")
+        options = ("--tables", "single", "saturated", "--seconds=0.5", "--pairs=1", f"--chart={chart}")
         done = subprocess.run(
             [sys.executable, "-m", "bench.headline", *options], cwd=ROOT, capture_output=True, text=True, check=False
         )
         self.assertEqual(done.returncode, 0, done.stderr)
         texts = [each.text for each in ElementTree.parse(chart).iter("{http://www.w3.org/2000/svg}text")]
-        rows = [line.split(" | ") for line in done.stdout.splitlines() if line.startswith(("| h2load", "| benchmark"))]
-        self.assertEqual(len(rows), 4)
-        for title, rates, ratio, *_ in rows:
-            theirs, ours = (int(each.replace(",", "")) for each in rates.split(" / "))
-            self.assertApproximates(float(ratio.split()[0]), ours / theirs, 0.05)
-            self.assertIn(title.removeprefix("| "), texts)
+        rows = re.findall(r"(?m)^\| (.*?) \| ([\d,]+) / ([\d,]+) \| ([\d.]+) ", done.stdout)
+        self.assertEqual(len(rows), 3)
+        for title, *rates, ratio in rows:
+            theirs, ours = (int(each.replace(",", "")) for each in rates)
+            self.assertApproximates(float(ratio), ours / theirs, 0.05)
+            self.assertEqual(texts[texts.index(title) + 1 :][:2], rates)
 
     def test_light_load(self) -> None:
         """Each rate has a row, and reads cost both servers more than being idle."""
@@ -50,17 +59,25 @@ class HeadlineTests(SynchronousTestCase):
             self.assertGreater(shares[max(RATES)][side], shares[0][side])
 
     def test_a_run_is_long_enough(self) -> None:
-        """A run lasts the requested time, also with features enabled and a generator that has no time limit."""
-        for name in ("encryption", "shipping"):
-            done = run(Row(EtcdBenchmark(), Load(Method.PUT, 2, 2), 1), SERVERS[name], 1.5)
-            self.assertGreaterEqual(done.seconds, 1.5)
+        """A run lasts the requested time, although the generator has no time limit."""
+        done = LoadTest(Setup(1), Load(Method.PUT, 2, 2)).run(SERVERS["twistedkv"], 1.5)
+        self.assertGreaterEqual(done.sent.seconds, 1.5)
+
+    def test_production(self) -> None:
+        """Both servers check the permissions of the clients, and twistedkv also encrypts and makes backups."""
+        for name, features in (("etcd", set()), ("twistedkv", {"--encryption-key-file", "--backup-dir"})):
+            with started_cluster(Setup(1, is_production=True), SERVERS[name]) as cluster:
+                with closing(GrpcioClient(cluster.leader())) as client:
+                    self.assertEqual(client.call(AuthUserListRequest()).code, PERMISSION_DENIED)
+                flags = {each.partition("=")[0] for each in cluster.leader().options}
+                self.assertEqual(flags, {"--quota-backend-bytes", *features})
 
     def test_refused_puts_are_not_counted(self) -> None:
         """A run fails if the server refuses the requests, although both generators end successfully."""
-        full = Server("full", TwistedkvProcess, lambda _: ["--quota-backend-bytes=400000"])
+        full = Server("full", TwistedkvProcess, (lambda _: "--quota-backend-bytes=400000",))
         for generator in (H2load(), EtcdBenchmark()):
-            with self.assertRaises(LoadFailed):
-                run(Row(generator, Load(Method.PUT, 2, 2), 1), full, 1.0)
+            test = LoadTest(Setup(1, demands_certificate=False), Load(Method.PUT, 2, 2), generator=generator)
+            self.assertRaises(LoadFailed, test.run, full, 1.0)
 
     def test_one_refused_range_is_noticed(self) -> None:
         """h2load counts it as a success, so only its missing bytes show it."""
@@ -71,20 +88,40 @@ class HeadlineTests(SynchronousTestCase):
 
     def test_ratios_are_those_of_pairs(self) -> None:
         """A machine that gets ten times as fast between two pairs does not widen the spread."""
-        some = Run(rate=0, cpu_us=0, generator_share=0, seconds=0, p99_ms=None)
-        pairs = Pairs(
-            Row(H2load(), Load(Method.PUT, 1, 1), 1),
-            baseline=[replace(some, rate=rate) for rate in (100, 1000, 200)],
-            candidate=[replace(some, rate=rate) for rate in (300, 1500, 400)],
-        )
-        self.assertEqual(pairs.ratio(lambda each: each.rate), Ratio(median=2.0, lowest=1.5, highest=3.0))
+        pairs = Pairs(baseline=[100, 1000, 200], candidate=[300, 1500, 400])
+        self.assertEqual(pairs.ratio(FIGURE), Ratio(median=2.0, lowest=1.5, highest=3.0))
 
-    def test_rates_are_those_of_the_median_pair(self) -> None:
-        """The quotient of the rates in the table is its ratio. The medians of the two sides would be 200 and 300."""
-        some = Run(rate=0, cpu_us=0, generator_share=0, seconds=0, p99_ms=None)
-        pairs = Pairs(
-            Row(H2load(), Load(Method.PUT, 1, 1), 1),
-            baseline=[replace(some, rate=rate) for rate in (100, 1000, 200)],
-            candidate=[replace(some, rate=rate) for rate in (300, 2000, 220)],
-        )
-        self.assertEqual(pairs.figures(lambda each: each.rate, ".0f"), "1000 / 2000")
+    def test_figures_are_those_of_the_median_pair(self) -> None:
+        """The quotient of the figures in the table is its ratio. The medians of the two sides would be 200 and 300."""
+        pairs = Pairs(baseline=[100, 1000, 200], candidate=[300, 2000, 220])
+        self.assertEqual(cell(FIGURE, pairs.median(FIGURE)), "1000 / 2000")
+
+    def test_counts_of_zero(self) -> None:
+        """If the candidate never has an error, the baseline's median is shown. The baseline may have none either."""
+        self.assertEqual(Pairs(baseline=[6, 19, 14], candidate=[0, 0, 0]).median(FIGURE), (14, 0))
+        self.assertEqual(Pairs(baseline=[0, 0, 5], candidate=[0, 1, 0]).ratio(FIGURE), Ratio(1, 0, float("inf")))
+
+    def test_a_pause_before_the_failure_is_no_outage(self) -> None:
+        """A write that is acknowledged just after the failure does not end the outage either."""
+        self.assertEqual(longest_gap_s([1, 9, 11, 10, 15, 16], since_s=10.5), 4)
+
+
+class DistanceTests(SynchronousTestCase):
+    """The delays are lower limits, which also hold on a busy machine."""
+
+    def setUp(self) -> None:
+        if not can_create_namespaces():
+            raise SkipTest("only root can create network namespaces")
+
+    def test_a_put_waits_for_a_round_trip_and_a_sync(self) -> None:
+        test = LoadTest(Setup(3, round_trip_ms=40, sync_ms=40), Load(Method.PUT, 1))
+        for name in ("etcd", "twistedkv"):
+            self.assertGreater(run_in_new_network(test.run, SERVERS[name], 1.0).sent.median_ms, 80)
+
+    def test_a_leader_is_cut_off(self) -> None:
+        """Both servers wait for the election timeout of a second, and only etcd loses the forwarded writes."""
+        failover = Failover(Setup(3, round_trip_ms=20), is_killed=False)
+        theirs, ours = (run_in_new_network(failover.run, SERVERS[name], 1.0) for name in ("etcd", "twistedkv"))
+        self.assertGreater(min(theirs.seconds, ours.seconds), 0.7)
+        self.assertIn(theirs.failed_clients, range(1, CLIENTS + 1))
+        self.assertEqual(ours.failed_clients, 0)

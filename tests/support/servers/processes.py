@@ -138,6 +138,7 @@ class ServerProcess:
     label: ClassVar[str]
     working_directory = ROOT
     host = "127.0.0.1"  # of the client URL
+    peer_host = "127.0.0.1"  # of the peer URL
     health_path = "/health"  # answers 200 when the server is ready
     demands_certificate = True  # of clients, if it has TLS
 
@@ -181,7 +182,7 @@ class ServerProcess:
     @property
     def peer_url(self) -> str:
         """The peer URL."""
-        return f"{'https' if self.peer_tls else 'http'}://127.0.0.1:{self.peer_port}"
+        return f"{'https' if self.peer_tls else 'http'}://{self.peer_host}:{self.peer_port}"
 
     @property
     def pid(self) -> int:

@@ -7,8 +7,8 @@ Polling ends by itself when events become rarer, so an idle member never does it
 gets it first. But Linux then lets that process use up its time slice, while it would interrupt it for one that wakes
 up. So polling pauses after it has lost the core for long.
 
-A sequential client gets up to 50% more reads from one member. In exchange, a member can use a whole core at a few
-thousand requests per second.
+A sequential client gets between a few percent and 50% more reads from one member, depending on how long the machine
+takes to wake a process. In exchange, a member can use a whole core at a few thousand requests per second.
 """
 
 from __future__ import annotations

@@ -1,0 +1,113 @@
+"""What is measured: the rows and columns of each table."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+from bench.headline.clusters import Setup
+from bench.headline.failover import CLIENTS, Failover
+from bench.headline.generators import H2load, Load, Method
+from bench.headline.runs import LoadTest
+
+Experiment = LoadTest | Failover
+
+
+@dataclass(frozen=True, slots=True)
+class Column:
+    """One figure of a run."""
+
+    title: str
+    figure: Callable[[Any], float | None]  # from the result of the experiment; None if its generator lacks it
+    style: str
+    is_higher_better: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """Experiments with the same figures."""
+
+    title: str
+    rows: Mapping[str, Experiment]  # by title
+    compared: Column  # This figure has a ratio, and is in the chart.
+    details: Sequence[Column] = ()
+
+
+_SINGLE: Final = Setup(members=1)
+_LOCAL: Final = Setup(members=3, is_production=True)
+_ZONES: Final = replace(_LOCAL, round_trip_ms=2, sync_ms=3)
+_DISTANT: Final = replace(_LOCAL, round_trip_ms=20)
+
+_RATE: Final = Column("requests per second", lambda run: run.sent.rate, ",.0f", is_higher_better=True)
+_COSTS: Final = (
+    Column("CPU µs", lambda run: run.cpu_us, ",.0f"),
+    Column("p99 ms", lambda run: run.sent.p99_ms, ".1f"),
+    Column("generator's share of a core", lambda run: run.generator_share, ".0%"),
+)
+_FAILOVERS: Final = {
+    "Leader killed": Failover(_DISTANT, is_killed=True),
+    "Leader cut off": Failover(_DISTANT, is_killed=False),
+}
+
+
+def _clients(count: int) -> str:
+    return "1 client" if count == 1 else f"{count} clients"
+
+
+TABLES: Final = {
+    "reads": Table(
+        "Linearizable reads, members 20 ms apart",
+        {
+            f"At {where}, {_clients(count)}": LoadTest(_DISTANT, Load(Method.RANGE, count), at_follower)
+            for where, at_follower in (("the leader", False), ("a follower", True))
+            for count in (1, 40)
+        },
+        Column("round trips", lambda run: run.sent.median_ms / _DISTANT.round_trip_ms, ".2f"),
+    ),
+    "outage": Table(
+        "Failover, members 20 ms apart",
+        _FAILOVERS,
+        Column("seconds without writes", lambda outage: outage.seconds, ".2f"),
+    ),
+    "errors": Table(
+        f"Failover, {CLIENTS} clients that write through followers",
+        _FAILOVERS,
+        Column("clients with an error", lambda outage: outage.failed_clients, "d"),
+    ),
+    "zones": Table(
+        "Put at the leader, members 2 ms apart, syncs of 3 ms",
+        {
+            "1 client": LoadTest(_ZONES, Load(Method.PUT, 1)),
+            "50 clients, 500 Puts per second": LoadTest(_ZONES, Load(Method.PUT, 50, per_second=10)),
+        },
+        Column("median ms", lambda run: run.sent.median_ms, ".1f"),
+    ),
+    "follower": Table(
+        "Through a follower, three members on one machine",
+        {
+            f"{method.value}, {_clients(count)}": LoadTest(_LOCAL, Load(method, count), at_follower=True)
+            for count in (50, 1)
+            for method in Method
+        },
+        _RATE,
+        _COSTS,
+    ),
+    "single": Table(
+        "One member without users, encryption and backups",
+        {f"{method.value}, 50 clients": LoadTest(_SINGLE, Load(method, 50)) for method in Method},
+        _RATE,
+        _COSTS,
+    ),
+    "saturated": Table(
+        "One member under h2load",
+        {
+            "Put, 20 at a time on each of 10 connections": LoadTest(
+                replace(_SINGLE, demands_certificate=False), Load(Method.PUT, 10, 20), generator=H2load()
+            )
+        },
+        _RATE,
+        _COSTS,
+    ),
+}
+DEFAULT_TABLES: Final = [name for name in TABLES if name != "saturated"]  # That one shows the cost of features.
