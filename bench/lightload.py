@@ -14,7 +14,7 @@ from threading import Event
 from typing import Final
 
 from bench.headline.clusters import SERVERS, Server, Setup, started_cluster
-from bench.headline.generators import H2load, Load, LoadFailed, Method
+from bench.headline.generators import H2load, Load, Method
 from bench.headline.report import Ratio, median_pair
 from bench.headline.runs import total_cpu_s
 from bench.report import machine, markdown
@@ -25,7 +25,6 @@ RATES: Final = (200, 10, 0)
 
 _SETUP: Final = Setup(members=3, demands_certificate=False)  # h2load cannot present one
 _WARM_UP_S: Final = 2.0
-_LEAST_SHARE: Final = 0.9  # This share of the reads must be answered, or a slow server would look cheap.
 
 Shares = Mapping[int, float]  # of one core, for all members together, by the rate
 
@@ -41,9 +40,8 @@ def _measure(cluster: ClusterOfProcesses, rate: int, seconds: float) -> float:
     leader = cluster.leader()
     began_s, before_s = time.monotonic(), total_cpu_s(cluster.members)
     if rate:
-        sent = H2load().send(leader, Load(Method.RANGE, connections=1, per_second=rate), seconds, None)
-        if sent.rate < _LEAST_SHARE * rate:
-            raise LoadFailed(f"only {sent.rate:.0f} of {rate} reads a second were answered")
+        load = Load(Method.RANGE, connections=1, per_second=rate)
+        load.check_rate(H2load().send(leader, load, seconds, None))
     else:
         Event().wait(seconds)
     return (total_cpu_s(cluster.members) - before_s) / (time.monotonic() - began_s)

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from importlib import metadata
 
 from bench.load import Result
+from tests import ROOT
 from tests.support.etcd import V3_7
 from twistedkv.config.version import described_version
 
@@ -65,8 +66,9 @@ def tables(results: Results) -> str:
 def machine() -> str:
     """The versions and the machine that a benchmark has used."""
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
+    after = "after " if "\n## Unreleased\n" in (ROOT / "CHANGELOG.md").read_text(encoding="utf-8") else ""
     return (
-        f"etcd {V3_7}, twistedkv {described_version()}, Python {platform.python_version()}, "
+        f"etcd {V3_7}, twistedkv {after}{described_version()}, Python {platform.python_version()}, "
         f"Twisted {metadata.version('twisted')}; {os.cpu_count()} cores, {memory:.0f} GiB"
     )
 

@@ -22,17 +22,19 @@ from tests.support.servers.network import can_create_namespaces, run_in_new_netw
 
 def measure(tables: Sequence[Table], baseline: Server, candidate: Server, seconds: float, pairs: int) -> Results:
     """Run all experiments, and then all again, so that a bad minute of the machine does not spoil all pairs of one."""
-    rows = {experiment: (table, title) for table in tables for title, experiment in table.rows.items()}
-    results = {experiment: Pairs() for experiment in rows}
-    for turn, (experiment, (table, title)) in product(range(pairs), rows.items()):
+    rows = [(table, title, experiment) for table in tables for title, experiment in table.rows.items()]
+    results = {experiment: Pairs() for _, _, experiment in rows}  # Several tables can show the same experiment.
+    for turn, experiment in product(range(pairs), results):
         sides = [(baseline, results[experiment].baseline), (candidate, results[experiment].candidate)]
         for server, runs in reversed(sides) if turn % 2 else sides:
             if experiment.setup.round_trip_ms:
                 runs.append(run_in_new_network(experiment.run, server, seconds))
             else:
                 runs.append(experiment.run(server, seconds))
-            figure = f"{cell(table.compared, runs[-1:])} {table.compared.title}"
-            sys.stderr.write(f"pair {turn + 1} of {pairs}: {table.title}: {title}: {server.name} {figure}\n")
+            for table, title, shown in rows:
+                if shown == experiment:
+                    figure = f"{cell(table.compared, runs[-1:])} {table.compared.title}"
+                    sys.stderr.write(f"pair {turn + 1} of {pairs}: {table.title}: {title}: {server.name} {figure}\n")
     return results
 
 
@@ -46,8 +48,10 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--pairs", type=int, default=5, help="of runs for each row")
     parser.add_argument("--chart", type=Path, help="draw the tables into this SVG file")
     chosen = parser.parse_args(arguments)
-    if chosen.seconds <= 0 or chosen.pairs < 1:
+    if not (chosen.seconds > 0 and chosen.pairs > 0):
         parser.error("--seconds and --pairs must be above 0")
+    if chosen.chart and not chosen.chart.parent.is_dir():
+        parser.error(f"--chart: there is no directory {chosen.chart.parent}")
     distant = [name for name in chosen.tables if any(row.setup.round_trip_ms for row in TABLES[name].rows.values())]
     if distant and not can_create_namespaces():
         parser.error(f"these tables need root, to create network namespaces: {', '.join(distant)}")

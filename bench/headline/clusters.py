@@ -102,6 +102,11 @@ class Cluster(ClusterOfProcesses):
         leader = self.leader()
         return [member for member in self.members if member is not leader]
 
+    def check_leader(self, member: ServerProcess) -> None:
+        """Raise :class:`LoadFailed` unless this member is still the leader."""
+        if self.leader() is not member:
+            raise LoadFailed("the cluster has elected another leader")
+
     def cut_off(self, member: ServerProcess) -> None:
         """Drop all packets between a member and the others."""
         own = self._machines[self.members.index(member)]

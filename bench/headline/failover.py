@@ -48,6 +48,7 @@ class Failover:
             clients = [stack.enter_context(closing(GrpcioClient(next(followers)))) for _ in range(CLIENTS)]
             writes = stack.enter_context(closing(_Writes(clients)))
             writes.probe_until_success(after_s=time.monotonic() + _BEFORE_S)
+            cluster.check_leader(leader)
             if writes.failed_clients:
                 raise LoadFailed(f"{server.name} has refused a write before the failure")
             failed_s = time.monotonic()

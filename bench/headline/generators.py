@@ -25,6 +25,7 @@ KEY_SPACE: Final = 100_000  # The number of distinct keys in the puts of ``bench
 # A first run sends this many requests for each request in flight, to find out how many a run needs.
 _FIRST_REQUESTS: Final = 10
 _MARGIN: Final = 1.25  # With this margin, a run that is a little faster than the one before is still long enough.
+_LEAST_SHARE: Final = 0.9  # of a fixed rate
 
 
 class Method(Enum):
@@ -42,6 +43,12 @@ class Load:
     connections: int
     streams: int = 1  # requests in flight on each connection
     per_second: int | None = None  # on each connection; None: as many as possible
+
+    def check_rate(self, sent: Sent) -> None:
+        """Raise :class:`LoadFailed` if a server has fallen behind a fixed rate, since it then had a lighter load."""
+        wanted = (self.per_second or 0) * self.connections
+        if sent.rate < _LEAST_SHARE * wanted:
+            raise LoadFailed(f"only {sent.rate:.0f} of {wanted} requests a second were answered")
 
 
 @dataclass(frozen=True, slots=True)

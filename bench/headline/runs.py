@@ -51,8 +51,8 @@ class LoadTest:
                 measured = self._measure(cluster, member, seconds, rate)
                 while measured.sent.seconds < seconds:  # it has had too few requests
                     measured = self._measure(cluster, member, seconds, measured.sent.rate)
-                if cluster.leader() is not leader:
-                    raise LoadFailed("the cluster has elected another leader")
+                self.load.check_rate(measured.sent)
+                cluster.check_leader(leader)
                 return measured
             except LoadFailed as error:
                 error.add_note(f"{server.name} logged:\n{member.log_tail()}")

@@ -13,13 +13,14 @@ from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from bench.headline.clusters import SERVERS, Server, Setup, started_cluster
 from bench.headline.failover import CLIENTS, Failover, longest_gap_s
-from bench.headline.generators import EtcdBenchmark, H2load, Load, LoadFailed, Method, read_h2load
+from bench.headline.generators import VALUE, EtcdBenchmark, H2load, Load, LoadFailed, Method, read_h2load
 from bench.headline.report import Pairs, Ratio, cell
 from bench.headline.runs import LoadTest
 from bench.headline.tables import Column
 from bench.lightload import RATES
 from tests import ROOT
 from tests.support.clients.v3 import GrpcioClient
+from tests.support.servers.cluster import until
 from tests.support.servers.network import can_create_namespaces, run_in_new_network
 from tests.support.servers.processes import TwistedkvProcess
 from twistedkv.pb.rpc_pb2 import AuthUserListRequest
@@ -65,12 +66,20 @@ class HeadlineTests(SynchronousTestCase):
 
     def test_production(self) -> None:
         """Both servers check the permissions of the clients, and twistedkv also encrypts and makes backups."""
-        for name, features in (("etcd", set()), ("twistedkv", {"--encryption-key-file", "--backup-dir"})):
+        for name in ("etcd", "twistedkv"):
             with started_cluster(Setup(1, is_production=True), SERVERS[name]) as cluster:
                 with closing(GrpcioClient(cluster.leader())) as client:
                     self.assertEqual(client.call(AuthUserListRequest()).code, PERMISSION_DENIED)
-                flags = {each.partition("=")[0] for each in cluster.leader().options}
-                self.assertEqual(flags, {"--quota-backend-bytes", *features})
+                if name == "twistedkv":
+                    until("there is a backup", lambda: any(map(Path.is_file, cluster.directory.glob("backups/**/*"))))
+                cluster.kill_all()
+                files = filter(Path.is_file, cluster.directory.rglob("*"))
+                self.assertEqual(any(VALUE in each.read_bytes() for each in files), name == "etcd")
+
+    def test_a_server_must_keep_up_with_a_fixed_rate(self) -> None:
+        test = LoadTest(Setup(1), Load(Method.PUT, 1, per_second=1_000_000))
+        error = self.assertRaises(LoadFailed, test.run, SERVERS["etcd"], 0.5)
+        self.assertIn("1000000", str(error))
 
     def test_refused_puts_are_not_counted(self) -> None:
         """A run fails if the server refuses the requests, although both generators end successfully."""
@@ -124,4 +133,12 @@ class DistanceTests(SynchronousTestCase):
         theirs, ours = (run_in_new_network(failover.run, SERVERS[name], 1.0) for name in ("etcd", "twistedkv"))
         self.assertGreater(min(theirs.seconds, ours.seconds), 0.7)
         self.assertIn(theirs.failed_clients, range(1, CLIENTS + 1))
+        self.assertEqual(ours.failed_clients, 0)
+
+    def test_a_leader_is_killed(self) -> None:
+        """etcd waits for the election timeout, and twistedkv needs round trips for its election and the first write."""
+        failover = Failover(Setup(3, round_trip_ms=20), is_killed=True)
+        theirs, ours = (run_in_new_network(failover.run, SERVERS[name], 1.0) for name in ("etcd", "twistedkv"))
+        self.assertGreater(theirs.seconds, 0.7)
+        self.assertGreater(ours.seconds, 0.06)
         self.assertEqual(ours.failed_clients, 0)
