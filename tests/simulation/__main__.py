@@ -11,7 +11,7 @@ import time
 import traceback
 from contextlib import nullcontext
 from functools import partial
-from multiprocessing import Pool
+from multiprocessing import get_context
 from pathlib import Path
 from typing import NamedTuple
 from zlib import crc32
@@ -78,7 +78,8 @@ def main() -> int:
         print(outcome.details or outcome.summary)
         return int(outcome.has_failed)
     passed = failed = 0
-    with Pool(arguments.jobs, maxtasksperchild=50) as pool:
+    # With Python 3.14's default, forkserver, the workers cannot import a function from a package's __main__.
+    with get_context("fork").Pool(arguments.jobs, maxtasksperchild=50) as pool:
         for outcome in pool.imap(partial(try_seed, without=arguments.without), range(arguments.first, arguments.end)):
             print(outcome.summary, flush=True)
             failed += outcome.has_failed
