@@ -98,9 +98,14 @@ class LivenessMixin:
 
     def assert_goes_on(self, sleeping: Future[Any], *findings: SessionStatus) -> None:
         """The statement is not given up, although the server is asked repeatedly, and these findings would end it."""
+
+        def wait_for_probes(count: int) -> None:
+            wanted = self.relay.accepted + count
+            until("the server is asked", lambda: sleeping.done() or self.relay.accepted >= wanted, WAIT_S)
+
         with impatient(*findings):
-            before = self.relay.accepted
-            until("the server is asked", lambda: sleeping.done() or self.relay.accepted > before + 4, WAIT_S)
+            wait_for_probes(5)
+        wait_for_probes(2)  # A probe that began within the block would wait for a frozen server for WAIT_S.
         self.assertFalse(sleeping.done())
 
     def test_next_host(self) -> None:
