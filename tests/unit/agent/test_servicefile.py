@@ -208,7 +208,7 @@ class FollowingTests(Case):
     def test_link_swap(self) -> None:
         """Kubernetes replaces a link to the directory that has the file."""
         home = self.path.parent
-        self.path.unlink()
+        self.path.rename(home / "old")  # If it were deleted, the next file could get its inode.
         self.path.symlink_to("..data/services.yaml")
         for port in ("2", "3"):
             (home / port).mkdir()
