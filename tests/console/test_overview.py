@@ -111,6 +111,36 @@ class OverviewTests(SharedServerCase):
         expect(web.locator(".details").last).to_contain_text("new disk")
         expect(page.locator("main img")).to_have_count(0)
 
+    def test_nodes(self) -> None:
+        """Instances at one address have a row each, which names their node, and says if that is down."""
+        dead, live = (
+            Instance("web", "10.0.0.5:80", meta={"about": f"first\n{MARKUP}"}, consul={"Node": node, "ID": "a"})
+            for node in ("n1", "n2")
+        )
+        self.put("service-status/web/+n1+10.0.0.5:80", HealthReport(dead, is_retained=True).encoded().decode())
+        self.put(live.key.decode(), live.encoded().decode())
+        page = self.open_page(f"{self.address}#/services")
+        rows = page.locator(".instance")
+        expect(rows).to_contain_text([re.compile("10.0.0.5:80.*node down.*a on n1", re.DOTALL), "a on n2"])
+        rows.first.get_by_role("button", name="Details").click()
+        expect(page.locator(".details")).to_contain_text(f"about=first\n{MARKUP}")
+        expect(page.locator("main img")).to_have_count(0)
+
+    def test_labels_of_changes_fit_in_a_wide_font(self) -> None:
+        """The longest label ends before the name of the service."""
+        self.grant(7, ["services/web/a"], "10.0.0.5:80")
+        self.call(pb.LeaseRevokeRequest(ID=7))
+        page = self.open_page(f"{self.address}#/services")
+        change = page.locator(".lately li").first
+        expect(change).to_contain_text("deregistered web")
+        label_end, name_start = change.evaluate("""(item) => {
+            const [label, name] = item.children, text = document.createRange();
+            label.style.font = "16px 'DejaVu Sans'";
+            text.selectNodeContents(label);
+            return [text.getBoundingClientRect().right, name.getBoundingClientRect().left];
+        }""")
+        self.assertLess(label_end, name_start)
+
     def test_laptop(self) -> None:
         """Seven instances fit on a laptop, even if each is a failing service of its own with long texts."""
         failed = CheckResult("http", False, "a line of output\n" * 30)

@@ -21,6 +21,7 @@ from twistedkv.agent.http.consul import registry
 from twistedkv.agent.http.consul.definitions import ServiceDefinition
 from twistedkv.agent.http.consul.jsonobject import JSONObject
 from twistedkv.agent.http.consul.registry import AgentRegistry
+from twistedkv.agent.nodes import Node
 from twistedkv.client.client import Client
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
@@ -163,7 +164,7 @@ class User:
 
     async def agent_register(self):
         fields = JSONObject.parse(orjson.dumps({"Name": self.name, "Port": 80}))
-        definition = ServiceDefinition.parse(fields, self.agent.address)
+        definition = ServiceDefinition.parse(fields, self.agent.node)
         await self.agent.register(definition, replaces_checks=False)
         assert self.agent.status(definition.instance).is_registered
 
@@ -254,7 +255,7 @@ async def count(world, steps, role, clients):
         if steps is AGENT:
             channel = await stack.enter_async_context(world.channel(role))
             catalog = await stack.enter_async_context(Catalog(channel))
-            agent = await stack.enter_async_context(AgentRegistry(channel, catalog, name, "10.0.0.2"))
+            agent = await stack.enter_async_context(AgentRegistry(channel, catalog, Node(name, "10.0.0.2")))
             await User(world, role, f"{name}-first", agent).agent_register()  # This grants the agent's lease.
         if steps is KEYS_WITH_TTL:  # The first request with a password logs in. The member then keeps the token.
             await User(world, role, name, None).request("PUT", "/kv/first")

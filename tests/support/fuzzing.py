@@ -23,7 +23,11 @@ from tests.support.protocols.grpcpeers import PUT, WATCH, H2Client, framed, put_
 from tests.support.protocols.httpfakes import PEER, FakeTransport, Wire, request
 from tests.support.storage.etcdfiles import META, buckets, written
 from twistedkv.agent.http.consul.definitions import ServiceDefinition
+from twistedkv.agent.http.consul.filters import Subject, parse_filter
 from twistedkv.agent.http.consul.jsonobject import JSONObject
+from twistedkv.agent.http.consul.query import ConsulRequestError
+from twistedkv.agent.http.consul.records import EncodedElement
+from twistedkv.agent.nodes import Node
 from twistedkv.api.http.jsonpb import from_json, to_json
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.config.invitations import InvitationToken
@@ -430,14 +434,30 @@ _DEFINITION: Final = b"""{"ID": "a", "Name": "Web", "Address": "fd00::1", "Port"
 def _read_definition(data: bytes) -> None:
     """What is accepted runs no command, and is the same after it was stored."""
     try:
-        definition = ServiceDefinition.parse(JSONObject.parse(data), "10.0.0.1")
+        definition = ServiceDefinition.parse(JSONObject.parse(data), Node("n1", "10.0.0.1"))
     except ValueError:
         return
     assert all(check.probe is None or check.probe.kind != "command" for check in definition.checks)
-    assert ServiceDefinition.parse(JSONObject.parse(definition.encoded()), "10.0.0.1") == definition
+    assert ServiceDefinition.parse(JSONObject.parse(definition.encoded()), Node("n1", "10.0.0.1")) == definition
+
+
+_FILTERS: Final = [
+    b'not (Service.Meta["a\\x2db"] matches `^[a-z]+$` or Service.Port == 80) and v2 not in Service.Tags',
+    b'Checks.Status != "passing" or Service.TaggedAddresses.lan.Port == -1 or Node.Meta is not empty',
+]
+_FILTERED: Final = b'{"Service": {"Meta": {"a-b": "c"}, "Port": 80, "Tags": ["v2"]}, "Checks": [{"Status": "passing"}]}'
+
+
+def _read_filter(data: bytes) -> None:
+    """An expression that is accepted can be evaluated."""
+    with suppress(ConsulRequestError):
+        expression = parse_filter(data.decode(errors="replace"), Subject.HEALTH)
+        if expression is not None:
+            list(expression.select([EncodedElement(_FILTERED), EncodedElement(b"{}")]))
 
 
 TARGETS: Final[dict[str, FuzzTarget]] = {
+    "consul-filter": FuzzTarget(lambda: _FILTERS, _read_filter),
     "frames": FuzzTarget(_frame_seeds, _read_frames),
     "calls": FuzzTarget(_call_seeds, _call),
     "json": FuzzTarget(_json_seeds, _read_json),

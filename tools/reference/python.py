@@ -68,14 +68,14 @@ _CREATED_BY_USERS: Final = frozenset({"Client", "Key", "Instance", "Check"})
 # The members that have no underscore only because other modules of twistedkv use them.
 INTERNAL: Final = {
     "AwaitableDeferred": "call is_early take_back loops forwarded_to cr_running cr_suspended send throw close",
-    "Catalog": "begin has_begun last_error spared",
+    "Catalog": "begin has_begun last_error spared status subscribe",
     "Client": "over",
     "ConnectError": "joined of",
     "Election": "key header",
-    "Instance": "fields encoded parse from_fields",
+    "Instance": "fields encoded parse from_fields identity",
     "Leading": "begin has_begun last_error",
     "Lock": "key header",
-    "Maintenance": "encoded",
+    "Maintenance": "encoded identity owner_prefix",
     "MemberService": "add start_children stop_children",
     "Mirror": "begin has_begun last_error inherit",
     "RangeReader": "between skip_past pages pairs is_done",

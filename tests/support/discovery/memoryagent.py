@@ -11,9 +11,12 @@ from twisted.internet.testing import StringTransport
 from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.agent.http.catalog import CatalogSite
 from twistedkv.agent.http.consul.resource import ConsulSettings
+from twistedkv.agent.nodes import Node
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import TxnRequest
+
+NODE = Node("n1", "10.0.0.9")
 
 
 @dataclass
@@ -37,7 +40,7 @@ class AgentCase(MemoryCommandCase):
 
     def setUp(self) -> None:
         super().setUp()
-        self.catalog = Catalog(self.channel())
+        self.catalog = Catalog(self.channel(), with_nodes=True)
         self.run_now(self.catalog.__aenter__())
         self.serve(self.catalog)
 
@@ -46,7 +49,7 @@ class AgentCase(MemoryCommandCase):
         super().tearDown()
 
     def serve(self, catalog: Catalog, datacenter: str = "dc1", **settings: Any) -> None:
-        self.site: Any = CatalogSite(catalog, self.cluster.reactor, ConsulSettings(datacenter, **settings))
+        self.site: Any = CatalogSite(catalog, self.cluster.reactor, ConsulSettings(datacenter, node=NODE, **settings))
         self.site.timeOut = None
 
     def change(self, *transactions: TxnRequest) -> None:

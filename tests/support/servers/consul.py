@@ -77,6 +77,17 @@ def start_consul(case: ServerCase, node: str) -> int:
     return http
 
 
+def join_consul(case: ServerCase, node: str, address: str) -> int:
+    """Add a client agent to the Consul of :func:`start_consul`, and return the port of its HTTP API."""
+    seed = json.loads((case.directory / "consul.json").read_text())["ports"]["serf_lan"]
+    http, serf, server = free_ports(3)
+    own = {"bind_addr": address, "data_dir": f"consul-{node}", "retry_join": [f"127.0.0.1:{seed}"]}
+    (case.directory / f"{node}.json").write_text(json.dumps(consul_settings(node, http, serf, server) | own))
+    arguments = ["agent", f"-config-file={node}.json"]
+    _start(case, "consul", arguments, f"http://127.0.0.1:{http}/v1/catalog/node/{node}", b"lan_ipv4")
+    return http
+
+
 def start_traefik(case: ServerCase, *options: str) -> int:
     """Start Traefik, and return the port of its API."""
     port, web = free_ports(2)

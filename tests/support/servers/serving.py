@@ -59,7 +59,7 @@ class ServeCase(CommandCase):
     def serve(self, *options: str) -> None:
         """Start the agent, and wait until it has loaded the services."""
         command = [sys.executable, "-m", "twistedkv.cli", "service", "serve", f"--http={HOST}:{self.port}", *options]
-        log = self.path("serve.log")
+        log = self.path(f"serve-{self.port}.log")
         with log.open("wb") as output:
             self.serving = subprocess.Popen(command, env=self.environment(), stderr=output)
         self.addCleanup(self.serving.wait)
@@ -70,6 +70,12 @@ class ServeCase(CommandCase):
             return self.agent_answers()
 
         until("serve answers", is_ready)
+
+    def serve_node(self, name: str, address: str, *options: str) -> int:
+        """Start one more agent that accepts registrations. It becomes the current one, and its port is returned."""
+        (self.port,) = free_ports(1)
+        self.serve("--consul-register", f"--node={name}", f"--advertise-address={address}", *options)
+        return self.port
 
     def agent_answers(self) -> bool:
         return request(self.port, "/v1/catalog/services").status == 200

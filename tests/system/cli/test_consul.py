@@ -142,7 +142,7 @@ _ANY_VALUE: Final = {
     "Node.ID": "a node's ID is derived from its host",
     "[].ID": "a node's ID is derived from its host",
     "Type": "a report does not say how a check works; maintenance has its type",
-    "serfHealth.Output": "no agent runs on a node",
+    "serfHealth.Output": "no agent has registered these instances",
     "x-consul-effective-consistency": "always stale, because no answer is confirmed by the leader",
     "x-cache": "always HIT",
 }
@@ -164,6 +164,8 @@ _MISSING: Final = object()
 class ComparisonTests(CatalogCase):
     def setUp(self) -> None:
         super().setUp()
+        self.kill_agent()
+        self.serve_node(HOST, HOST)  # Otherwise the agent's own node would be a second one.
         self.consul_port = start_consul(self, node=HOST)
         self.needed: set[str] = set()
 

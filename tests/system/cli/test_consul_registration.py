@@ -9,11 +9,13 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import product
 from random import Random
 from typing import Any, Final
+from urllib.parse import quote
 
 import consul
 import dns.message
@@ -22,7 +24,7 @@ import grpc
 
 from tests.support.servers import production
 from tests.support.servers.cluster import until
-from tests.support.servers.consul import start_consul
+from tests.support.servers.consul import join_consul, start_consul
 from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
 from tests.support.servers.serving import (
     HOST,
@@ -37,42 +39,53 @@ from twistedkv.agent.http.consul.registry import _CATALOG_TIMEOUT_S
 from twistedkv.pb.health_pb2 import HealthCheckResponse
 from twistedkv.pb.rpc_pb2 import LeaseRevokeRequest
 
-# Consul's node has the same name, because the agent's catalog names each node after its host.
 REGISTERING: Final = ("--consul-register", f"--node={HOST}", f"--advertise-address={HOST}")
+_NODES: Final = {"n1": HOST, "n2": "127.0.0.2"}
 
 # The deliberate differences; each entry must be needed. A pattern matches a whole line of the form
 # "TARGET PATH: CONSUL'S VALUE | THE AGENT'S VALUE", in which "-" stands for a missing field. The line ends with
-# "(unchecked)" if it is about the check service:ID of an instance that has no checks in Consul, and with
 # "(same status)" if it is about the output of a check whose status the last request has not changed.
 _CATALOG: Final = r"(health|catalog)/\S+ \S*"
 _DIFFERENCES: Final = {
     rf"{_CATALOG}\.(Create|Modify)Index: \d+ \| \d+": "indexes are those of another store",
-    rf"{_CATALOG}\.ID: '[-\w]{{36}}' \| '[-\w]{{36}}'": "a node's ID is derived from its host",
+    rf"{_CATALOG}\.ID: '[-\w]{{36}}' \| '[-\w]{{36}}'": "a node's ID is derived from its name",
     rf"{_CATALOG}\.consul-network-segment: '' \| -": "nodes have no metadata",
-    rf"{_CATALOG}\.serfHealth\.Output: .*": "no agent runs on a node",
     r".*\.ExposedPort: - \| 0": "later releases of Consul have it",
-    rf"{_CATALOG}\.Status: 'warning' \| 'critical'": "a warning is critical in the catalog",
-    rf"{_CATALOG}Address: '' \| '{HOST}'": "the catalog has the agent's address for an empty one",
-    rf"{_CATALOG}TaggedAddresses(\.[lw]an_ipv4\S*)?: - \| .*": "that address is also among the tagged ones",
-    r"health/service/\S+ \S*\.Service\.Meta: None \| <class 'dict'>": "no metadata is {}, as in Consul's other answers",
+    rf"{_CATALOG}\.Meta: None \| <class 'dict'>": "no metadata is {}, as in Consul's other answers",
+    r"agent/health/\S+ \S*\.(Definition\.\w+: .* \| -|Type: '' .*|ServiceTags: None .*)": "as in agent/checks",
     rf"{_CATALOG}\.Output: .* \(same status\)": "a changed output reaches the catalog late, or with the next status",
-    r"health/checks/\S+ \._node_maintenance\S*: - \| .*": "a node's maintenance is a check of each of its services",
-    r"health/service/\S+ \S*\._node_maintenance\.Service\S+: (''|-) \| .*": "that check names its service",
     r".*_maintenance\S*\.Notes: 'Maintenance mode .* \| 'Maintenance mode .*": "the default reason is shorter",
     r"PUT check/(\w+/unknown\S*|register): 500 \| 404": "an unknown check or service gets 404",
-    r"health/.*: - \| .* \(unchecked\)": "an instance without checks has a synthetic one in the catalog",
     r"agent/service/\S+ \.ContentHash: '\w+' \| '\w+'": "the hash is that of another encoding",
-    r"agent/service.*\.Datacenter: - \| 'dc1'": "later releases of Consul have it",
+    r"agent/(health/)?service.*\.Datacenter: - \| 'dc1'": "later releases of Consul have it",
 }
 
 _NAMES: Final = ("web", "go.micro.Server")
 _IDS: Final = (*_NAMES, "web-1", "b:2")
 _STATUSES: Final = ("passing", "passing", "warning", "critical")
-_READS: Final = (
-    *("agent/services", "agent/checks", "catalog/services"),
-    *(f"agent/service/{service_id}" for service_id in _IDS),
+_LISTS: Final = (
+    *("catalog/services", "catalog/nodes"),
     *(f"{api}/{name}" for api in ("health/service", "health/checks", "catalog/service") for name in _NAMES),
     *(f"health/service/{name}?passing" for name in _NAMES),
+    *(f"{api}/{node}" for api in ("catalog/node", "catalog/node-services", "health/node") for node in _NODES),
+    *(f"health/state/{state}" for state in ("any", "passing", "warning", "critical")),
+)
+_LOCAL_READS: Final = (
+    *("agent/services", "agent/checks", "catalog/datacenters"),
+    *(f"agent/{api}/{service_id}" for api in ("service", "health/service/id") for service_id in _IDS),
+    *(f"agent/health/service/name/{name}" for name in _NAMES),
+)
+_FILTERS: Final = (
+    *(
+        "Service.Meta.zone == a",
+        "Service.Meta.zone != a",
+        'Service.Meta["Zone"] matches `^$`',
+        "a in Service.Meta.zone",
+    ),
+    *("Service.Meta.zone not matches a", "zone in Service.Meta", "Service.Tags is empty", "v2 not in Service.Tags"),
+    *("Checks.Status == warning", "Checks.Status != passing", "Blue in Checks.ServiceTags", "eb in Service.ID"),
+    "Node.Node == n2 or Service.Port == 8000 and not (Service.Weights.Passing == 5)",
+    'Service.TaggedAddresses.grpc.Port != "9000" and Service.EnableTagOverride == false',
 )
 _WEB: Final = {"Name": "web", "Port": 8000}
 _INVALID: Final = (
@@ -101,9 +114,8 @@ _INVALID: Final = (
 
 
 class RandomRequests:
-    """Requests under /v1/agent/ that avoid four deliberate differences, after which the states would not be equal.
+    """Requests under /v1/agent/ that avoid three deliberate differences, after which the states would not be equal.
 
-    - Each ID has its own ports, because a new ID replaces the old one at its name and address.
     - A service in maintenance keeps its name and address, because a change of them ends the maintenance.
     - Its checks are not replaced either, because that ends the maintenance only in Consul.
     - The name and the tags change only together with all checks, because Consul leaves the old ones in other checks.
@@ -153,11 +165,11 @@ class RandomRequests:
         service: dict[str, object] = {"Name": choice(_NAMES), "ID": service_id}
         if service_id in _NAMES:
             service = {"Name": service_id} | self._some(ID=service_id)
-        service["Port"] = 8000 + 10 * _IDS.index(service_id) + choice((0, 1))
+        service["Port"] = choice((0, 8000, 8000, 8001))
         service |= self._some(
             Address=choice((HOST, HOST, "")),
             Tags=choice(([], ["v2"], ["v2", "Blue", "traefik.enable=true"])),
-            Meta=choice(({}, {"zone": "a"}, {"Zone": "", "secure": "false"})),
+            Meta=choice(({}, {"zone": "a"}, {"Zone": "", "about": "first\nsecond\u00a0"})),
             Weights={"Passing": choice((1, 5)), "Warning": choice((0, 1, 2))},
             EnableTagOverride=False,
             TaggedAddresses={"grpc": {"Address": f"grpc://{HOST}:9000", "Port": 9000}},
@@ -168,84 +180,150 @@ class RandomRequests:
         if before and (is_disabled or not query):
             service |= {"Name": before["Service"], "Tags": before["Tags"]}
         if before and is_disabled:
-            service["Port"] = before["Port"]
+            service |= {"Port": before["Port"], "Address": before["Address"]}
         return f"service/register{query}", service
 
 
-def read_all(port: int) -> dict[str, object]:
-    """All values that can be read, by target and path. Instances are named by their IDs, because any order is valid."""
+def by_identity(value: Any) -> Any:
+    """Name the elements of lists by their nodes and IDs, because any order is valid, and leave out Consul itself."""
+    if isinstance(value, dict):
+        return {name: by_identity(each) for name, each in value.items() if name != "consul"}
+    if not (isinstance(value, list) and all(isinstance(each, dict) for each in value)):
+        return value
+
+    def name(fields: dict[str, Any]) -> str:
+        parts = (fields.get(key) for key in ("Node", "CheckID", "ServiceID", "Service"))
+        is_service = isinstance(fields.get("Service"), str)
+        return fields["ID"] if is_service else ":".join(name(p) if isinstance(p, dict) else p for p in parts if p)
+
+    named = {name(each): each for each in value}
+    assert len(named) == len(value), value
+    return None if list(named) == ["consul"] else by_identity(named)  # A node without services has null.
+
+
+def read(port: int, targets: Sequence[str]) -> dict[str, object]:
+    """All values in the answers, by target and path."""
     facts: dict[str, object] = {}
-    for target in _READS:
+    for target in targets:
         response = request(port, f"/v1/{target}")
         facts[f"{target} status"] = response.status
-        body = response.json if response.status == 200 else None
-        if target == "catalog/services":
-            body = without_consul_itself(body)
-        elif body and target.startswith(("health/service/", "catalog/service/")):
-            facts[f"{target} length"] = len(body)
-            body = {each.get("ServiceID") or each["Service"]["ID"]: each for each in body}
+        body = response.json if response.status in (200, 429, 503) else None
+        body = without_consul_itself(body) if target == "catalog/services" else by_identity(body)
         facts |= leaves(body, f"{target} ")
     return facts
 
 
+def indexes(port: int) -> dict[str, str]:
+    return {target: request(port, f"/v1/{target}").fields["x-consul-index"] for target in _LISTS}
+
+
+def without_outputs(facts: dict[str, object]) -> dict[str, object]:
+    return {path: value for path, value in facts.items() if not path.endswith((".Output", "Index"))}
+
+
 class ComparisonTests(ServeCase):
+    """Two agents of each kind get the same requests."""
+
     def setUp(self) -> None:
         super().setUp()
         (self.server,) = self.start(TwistedkvProcess, plaintext=True)
-        self.serve(*REGISTERING)
-        self.consul_port = start_consul(self, node=HOST)
+        self.ours = {node: self.serve_node(node, address) for node, address in _NODES.items()}
+        self.theirs = {"n1": start_consul(self, "n1"), "n2": join_consul(self, "n2", _NODES["n2"])}
         self.needed: set[str] = set()
         self.history: list[str] = []
         self.before: dict[str, object] = {}  # what the agent has answered before the last request
+        self.their_lists: dict[str, object] = {}
+        self.their_indexes = indexes(self.theirs["n1"])
+        self.pool = self.enterContext(ThreadPoolExecutor(len(_LISTS)))
 
     def differences(self, theirs: dict[str, object], ours: dict[str, object]) -> Iterator[str]:
-        checked = {value for path, value in theirs.items() if re.fullmatch(r"agent/checks \.[^_].*ServiceID", path)}
         for path in sorted(theirs.keys() | ours.keys()):
             their, our = (repr(facts[path]) if path in facts else "-" for facts in (theirs, ours))
             if their != our:
                 line = f"{path}: {their} | {our}"
                 status = path.removesuffix("Output") + "Status"
-                if any(f".service:{each}." in f"{path}." for each in set(_IDS) - checked):
-                    line += " (unchecked)"
-                elif status in ours and self.before.get(status, ours[status]) == ours[status]:
+                if status in ours and self.before.get(status, ours[status]) == ours[status]:
                     line += " (same status)"
                 excuses = {pattern for pattern in _DIFFERENCES if re.fullmatch(pattern, line)}
                 self.needed |= excuses
                 if not excuses:
                     yield line
 
-    def send(self, target: str, body: object = None) -> None:
-        """Send a request to both, and compare its status and all that can be read afterwards."""
-        put = f"PUT {target}"
-        self.history.append(f"{put} {body!r}")
-        their = request(self.consul_port, f"/v1/agent/{target}", "PUT", body)
+    def is_consul_in_sync(self, node: str) -> bool:
+        """Whether the outputs of an agent's checks have reached the catalog, so that its indexes no longer change."""
+        local = request(self.theirs[node], "/v1/agent/checks").json.values()
+        listed = request(self.theirs["n1"], f"/v1/health/node/{node}").json
+        outputs = [{(each["CheckID"], each["Output"]) for each in checks} for checks in (local, listed)]
+        return outputs[0] <= outputs[1]
+
+    def send(self, target: str, body: object = None, node: str = "n1") -> None:
+        """Send a request to both, and compare its status, all that can be read afterwards, and the indexes."""
+        put, port, targets = f"PUT {target}", self.ours[node], _LISTS + _LOCAL_READS
+        self.history.append(f"{node} {put} {body!r}")
+        (other_port,) = set(self.ours.values()) - {port}
+        their_before, our_before = self.their_indexes, indexes(other_port)
+        their = request(self.theirs[node], f"/v1/agent/{target}", "PUT", body)
         sent_s = time.monotonic()
-        our = request(self.port, f"/v1/agent/{target}", "PUT", body)
+        our = request(port, f"/v1/agent/{target}", "PUT", body)
         # On a busy machine, the agent stops waiting for its catalog. Otherwise its first answers count.
-        at_once = read_all(self.port) if time.monotonic() - sent_s < _CATALOG_TIMEOUT_S else None
+        at_once = read(port, targets) if time.monotonic() - sent_s < _CATALOG_TIMEOUT_S else None
+        theirs: dict[str, object] = {}
 
         def differences() -> list[str]:
-            theirs, ours = read_all(self.consul_port), at_once or read_all(self.port)
+            nonlocal theirs
+            theirs, ours = read(self.theirs[node], targets), at_once or read(port, targets)
             return list(self.differences(theirs | {put: their.status}, ours | {put: our.status}))
 
         try:  # Consul is read again, because it also synchronizes its catalog in the background.
-            until("the answers are equal", lambda: not differences(), patience_s=10 if at_once else HANG_S)
+            patience_s = 10 if at_once else HANG_S
+            until("the answers are equal", lambda: self.is_consul_in_sync(node) and not differences(), patience_s)
         except AssertionError:
             self.fail("\n".join([*self.history, f"{their.body!r} | {our.body!r}", *differences()]))
-        self.before = at_once or read_all(self.port)
+        self.before = at_once or read(port, targets)
+
+        self.their_indexes = indexes(self.theirs["n1"])
+        lists = without_outputs({path: value for path, value in theirs.items() if path.split()[0] in _LISTS})
+        if lists != self.their_lists:
+            changed = {each: our_before[each] for each in _LISTS if self.their_indexes[each] != their_before[each]}
+            self.expect_new_indexes(other_port, changed)
+        self.their_lists = lists
+
+    def expect_new_indexes(self, port: int, before: dict[str, str]) -> None:
+        """These lists have other indexes at the agent that did not get the request, which ends blocking queries."""
+
+        def is_stuck(target: str) -> bool:
+            separator = "&" if "?" in target else "?"
+            response = request(port, f"/v1/{target}{separator}index={before[target]}&wait=10s")
+            return int(response.fields["x-consul-index"]) <= int(before[target])
+
+        stuck = [target for target, result in zip(before, self.pool.map(is_stuck, before), strict=True) if result]
+        self.assertEqual(stuck, [], "\n".join(self.history))
+
+    def compare_filters(self) -> None:
+        for name, expression in product(_NAMES, _FILTERS):
+            target = f"/v1/health/service/{name}?filter={quote(expression)}"
+            theirs, ours = (by_identity(request(ports["n1"], target).json).keys() for ports in (self.theirs, self.ours))
+            self.assertEqual(ours, theirs, expression)
 
     def play(self, seed: int) -> None:
         self.history = [f"seed {seed}"]
-        requests = RandomRequests(seed)
-        for _ in range(40):
-            services, checks = (request(self.consul_port, f"/v1/agent/{each}").json for each in ("services", "checks"))
-            self.send(*requests.next(services, sorted(checks)))
-        self.send("maintenance?enable=false")
-        for service_id in _IDS:
-            self.send(f"service/deregister/{service_id}")
+        requests, random = RandomRequests(seed), Random(seed)
+        for step in range(40):
+            node = random.choice(list(_NODES))
+            services, checks = (request(self.theirs[node], f"/v1/agent/{each}").json for each in ("services", "checks"))
+            self.send(*requests.next(services, sorted(checks)), node)
+            if step % 20 == 19:
+                self.compare_filters()
+        for node in _NODES:
+            self.send("maintenance?enable=false", node=node)
+            for service_id in request(self.theirs[node], "/v1/agent/services").json:
+                self.send(f"service/deregister/{service_id}", node=node)
 
     def test_answers(self) -> None:
-        """After each random or invalid request, the answers are equal at once, apart from the listed differences."""
+        """After each random or invalid request, the answers are equal at once, apart from the listed differences.
+
+        Whenever one of Consul's indexes changes, so does the agent's, unless only the output of a check has changed.
+        """
         for seed in range(4):
             self.play(seed)
         self.history = []
@@ -322,6 +400,7 @@ class PyConsulTests(ServeCase):
         (self.dns_port,) = free_ports(1)
         self.agent = self.py_consul().agent
         self.is_healthy = True  # what the HTTP and gRPC servers answer
+        self.http_status = 200
         self.path("template").write_text('{% for each in service("web") %}{{ each.port }} {% endfor %}')
 
     def serve(self, *options: str) -> None:
@@ -332,7 +411,9 @@ class PyConsulTests(ServeCase):
 
         class Health(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
-                self.send_response_only(200 if case.is_healthy and self.headers["X-Probe"] == "yes" else 503)
+                self.send_response_only(
+                    case.http_status if case.is_healthy and self.headers["X-Probe"] == "yes" else 503
+                )
                 self.end_headers()
 
         server = self.enterContext(ThreadingHTTPServer((HOST, 0), Health))
@@ -386,7 +467,8 @@ class PyConsulTests(ServeCase):
         self.expect(*checks)
 
         registered = self.agent.services()
-        (lease,) = self.leases()  # It is kept alive, so that the restart counts as a quick one on any machine.
+        # The lease is kept alive, so that the restart counts as a quick one on any machine.
+        lease = json.loads(self.tkv("get", "services/", "--prefix", "-w", "json"))["kvs"][0]["lease"]
         command = [sys.executable, "-m", "twistedkv.cli", "lease", "keep-alive", f"{lease:x}"]
         keeping = self.enterContext(subprocess.Popen(command, env=self.environment(), stdout=subprocess.PIPE))
         self.addCleanup(keeping.kill)
@@ -412,6 +494,19 @@ class PyConsulTests(ServeCase):
         self.serve()
         self.expect(health)
         self.assertEqual(self.agent.services().keys(), registered.keys() - {f"web-{http}"})
+
+    def test_status_429_is_a_warning(self) -> None:
+        """The instance is not passing, but stays in DNS."""
+        (self.server,) = self.start(TwistedkvProcess)
+        self.serve()
+        port, health, self.http_status = self.http_server(), self.py_consul().health, 429
+        check = consul.Check.http(f"http://{HOST}:{port}/", "200ms", "1m", header={"X-Probe": ["yes"]})
+        self.agent.service.register("web", port=port, check=check)
+        until("there is a warning", lambda: health.state("warning")[1])
+        self.assertEqual((self.ports_in_dns(), health.service("web", passing=True)[1]), ({port}, []))
+        self.is_healthy = False
+        self.expect()
+        self.assertEqual([each["ServiceID"] for each in health.state("critical")[1]], ["web"])
 
     def test_expired_ttl(self) -> None:
         """An instance leaves when its heartbeats stop."""

@@ -19,6 +19,7 @@ from twisted.trial.unittest import TestCase
 
 from tests.support.logs import logged_warnings
 from twistedkv.agent.dns.service import DNSService
+from twistedkv.agent.nodes import Node
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.transport.channel import Channel
 from twistedkv.config.addresses import to_open
@@ -121,7 +122,7 @@ class DNSTests(TestCase):
         if _takes_ipv6():
             cases += [("::", "127.0.0.1", "127.0.0.2"), ("::", "::1", "::1")]
         for wildcard, source, asked in cases:
-            service = DNSService(reactor, (wildcard, 0), 10, catalog, "service.internal")
+            service = DNSService(reactor, (wildcard, 0), 10, catalog, "service.internal", "dc1", Node("n1", "10.0.0.9"))
             self.addCleanup(service.stopService)
             service.startService()
             with socket.socket(socket.AF_INET6 if ":" in source else socket.AF_INET, socket.SOCK_DGRAM) as client:

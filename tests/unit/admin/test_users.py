@@ -35,6 +35,16 @@ class GrantTests(SynchronousTestCase):
                 self.assertEqual(self.may_write(prefix, f"{folder}a"), folder in own, folder)
                 self.assertEqual(self.may_write(prefix, f"{RESTARTS}{group_of(folder)}/1"), folder in own, folder)
 
+    def test_agent(self):
+        """An agent may also write its own node, and read the others without a conflict between the agents."""
+        self.assertEqual(
+            [self.may_write("consul/agents/n1/", f"consul/nodes/{name}/a") for name in ("n1", "n2")], [True, False]
+        )
+        own, other = (team_grants([f"consul/agents/{name}/"], []) for name in ("n1", "n2"))
+        self.assertIn((b"consul/nodes/", Permission.READ), [(grant.prefix, grant.kind) for grant in own])
+        permissions = [Permission(permType=each.kind, key=each.keys[0], range_end=each.keys[1]) for each in other]
+        self.assertFalse(any(grant.conflicts_with(each) for grant in own for each in permissions))
+
     def test_refused(self):
         """No team gets all keys, or the keys of other teams' services."""
         for prefix in ("", " ", "/", "services", "services/shop/", "service-", "service-status/", "service-restarts"):

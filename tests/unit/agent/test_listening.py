@@ -16,6 +16,7 @@ from twisted.web.client import Agent, readBody
 from twistedkv.agent.dns.service import DNSService
 from twistedkv.agent.http.consul.resource import ConsulSettings
 from twistedkv.agent.http.service import HTTPService
+from twistedkv.agent.nodes import Node
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.transport.channel import Channel
 
@@ -34,7 +35,7 @@ class ServiceTests(TestCase):
 
     async def test_servers_answer_until_they_are_stopped(self) -> None:
         """Both servers answer after the start, and their ports are free after the stop."""
-        dns = DNSService(self.reactor, (_HOST, 0), 10, self.catalog, "service.internal")
+        dns = DNSService(self.reactor, (_HOST, 0), 10, self.catalog, "service.internal", "dc1", Node("n1", "10.0.0.9"))
         http = HTTPService(self.reactor, (_HOST, 0), 10, self.catalog, ConsulSettings())
         servers = MultiService()
         dns.setServiceParent(servers)
@@ -58,7 +59,7 @@ class ServiceTests(TestCase):
         with socket.create_server((_HOST, 0)) as free:
             address = free.getsockname()
             self.udp.bind(address)
-        dns = DNSService(self.reactor, address, 10, self.catalog, "service.internal")
+        dns = DNSService(self.reactor, address, 10, self.catalog, "service.internal", "dc1", Node("n1", "10.0.0.9"))
         self.assertRaises(CannotListenError, dns.startService)
         await dns.stopService()
         socket.create_server(address).close()

@@ -18,7 +18,7 @@ ORDER = {
     "plugins state protocols client keyspace agent server quotas admin api console app setup cli embed testing",
     "twistedkv.storage": "optional backend checksums keyring columns interfaces urls paging previous lookups mvcc wal "
     "sql mysql postgresql",
-    "twistedkv.agent": "messages retries reads listening dns http supervisor templates environment "
+    "twistedkv.agent": "messages retries reads listening nodes http dns supervisor templates environment "
     "servicefile registration",
     "twistedkv.agent.dns": "wire hosts answers responder udp service",
     "twistedkv.agent.http": "blocking replies consul catalog service",

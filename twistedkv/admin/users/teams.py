@@ -8,6 +8,7 @@ from typing import Final
 
 from twistedkv.agent.supervisor.restarts import RESTARTS, group_of
 from twistedkv.client.discovery.instances import SERVICES, prefix_of
+from twistedkv.client.discovery.nodes import AGENTS, NODES
 from twistedkv.client.discovery.statuses import STATUSES
 from twistedkv.keyspace.prefixes import may_lack_slash
 from twistedkv.keyspace.printable import printable
@@ -33,7 +34,9 @@ class TeamGrant:
 
     def conflicts_with(self, other: Permission) -> bool:
         """Whether another role's permission reaches keys that should be the team's own. All teams read services."""
-        if self.kind == Permission.READ or (other.permType == Permission.READ and self.prefix.startswith(_SHARED)):
+        if self.kind == Permission.READ or (
+            other.permType == Permission.READ and self.prefix.startswith((*_SHARED, NODES))
+        ):
             return False
         start, end = self.keys
         return other.key < end and (other.range_end == FROM_KEY or start < (other.range_end or other.key + b"\0"))
@@ -67,6 +70,9 @@ def _prefix_grants(text: str) -> Iterator[TeamGrant]:
                 "choose another prefix, and specify services by their names"
             )
     yield TeamGrant(prefix, "settings, locks and elections")
+    if prefix.startswith(AGENTS):
+        yield TeamGrant(NODES + prefix.removeprefix(AGENTS), "listing the agent's node")
+        yield TeamGrant(NODES, "finding all nodes", Permission.READ)
     # The lock for teams/shop/ is teams.shop/, and that for teams/shop/web/ is teams.shop.web/.
     for end in ("/", ".") if text.endswith("/") else ("",):
         yield TeamGrant(f"{RESTARTS}{group_of(text)}{end}".encode(), "rolling restarts of tkv run")

@@ -19,6 +19,7 @@ from twisted.protocols.policies import TimeoutMixin
 from twistedkv.agent.dns.answers import HostDependencies, ServiceName, ServiceZone
 from twistedkv.agent.dns.hosts import HostResolver
 from twistedkv.agent.dns.wire import HEADER, TTL_S, DNSAnswer, DNSQuery, encoded_name, response
+from twistedkv.agent.nodes import Node
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.hostcache import LookUp
 
@@ -42,8 +43,8 @@ class _Cached:
 
     Attributes:
         index: the index of the service when the answer was built.
-        made_s: when the answer was built, if it has the addresses of host names, which change without a change of the
-            service; otherwise None.
+        made_s: when the answer was built, if it has the addresses of host names or of a node, which change without a
+            change of the service; otherwise None.
     """
 
     answer: DNSAnswer
@@ -61,15 +62,18 @@ class DNSResponder:
     """Answers the DNS queries for one domain.
 
     Args:
-        domain: in lower case, without a final dot.
+        domain, datacenter: in lower case, without a final dot.
         look_up: finds the addresses of an instance that is registered by host name.
+        own: this agent's node.
     """
 
-    def __init__(self, catalog: Catalog, domain: str, clock: IReactorTime, look_up: LookUp) -> None:
+    def __init__(
+        self, catalog: Catalog, domain: str, clock: IReactorTime, look_up: LookUp, datacenter: str, own: Node
+    ) -> None:
         self._catalog = catalog
         self._clock = clock
         self._resolver = HostResolver(clock, look_up)
-        self._zone = ServiceZone(catalog, domain, self._resolver)
+        self._zone = ServiceZone(catalog, domain, self._resolver, datacenter, own)
         self._cache: dict[tuple[bytes, int], _Cached] = {}
         self._cached_records = 0
 
@@ -135,7 +139,7 @@ class DNSResponder:
     def _keep(self, name: ServiceName, kind: int, answer: DNSAnswer, dependencies: HostDependencies) -> None:
         if self._cached_records > MAX_CACHED_RECORDS:
             self._cache, self._cached_records = {}, 0
-        made_s = self._clock.seconds() if dependencies.outside or dependencies.inside else None
+        made_s = self._clock.seconds() if name.node or dependencies.outside or dependencies.inside else None
         before = self._cache.get((name.text, kind))
         cached = self._cache[name.text, kind] = _Cached(answer, name.service, self._catalog.index(name.service), made_s)
         self._cached_records += cached.records - (before.records if before else 0)

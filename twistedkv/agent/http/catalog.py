@@ -33,7 +33,8 @@ def described(instance: Instance) -> dict[str, Any]:
     """Describe an instance for JSON."""
     since = instance.since and instance.since.isoformat(timespec="seconds")
     names = ("service", "address", "host", "port", "tags", "meta", "weight")
-    return {**{name: getattr(instance, name) for name in names}, "since": since}
+    owner = {"node": instance.node, "id": instance.id} if instance.node else {}
+    return {**{name: getattr(instance, name) for name in names}, "since": since, **owner}
 
 
 def described_status(status: Status) -> dict[str, Any]:
@@ -47,6 +48,7 @@ def described_status(status: Status) -> dict[str, Any]:
         "state_since": time_text(status.since),
         "checks": checks,
         "reason": None if status.maintenance is None else status.maintenance.reason,
+        **({"node_down": status.is_node_down} if status.instance.node else {}),
     }
 
 

@@ -10,7 +10,7 @@ from typing import Final
 from twistedkv.agent.messages import say
 from twistedkv.agent.reads import text_of
 from twistedkv.agent.templates.filters import value_of
-from twistedkv.client.discovery.instances import Instance, is_service_name
+from twistedkv.client.discovery.instances import Instance, is_service_name, one_per_address
 from twistedkv.commanderrors import CommandError
 from twistedkv.keyspace.prefixes import PrefixOverlap, slash_advice
 from twistedkv.keyspace.printable import printable
@@ -58,7 +58,7 @@ class TemplateFunctions:
         return {text_of(key, key[len(start) :]): self._value(key, value) for key, value in found.items()}
 
     def service(self, name: str, tag: str = "") -> list[Instance]:
-        """The instances of a service, sorted by address. As in DNS, the case of its name does not matter.
+        """One instance of a service for each address, sorted. As in DNS, the case of its name does not matter.
 
         A name or tag that nothing can have is an error, because an empty list would take all servers out of the file.
         """
@@ -74,7 +74,7 @@ class TemplateFunctions:
         found = self._find(service) if self._all is None else self._all.get(service, [])
         if "." in service and not found:  # Such a name cannot be registered, but its keys may have been put by hand.
             raise ValueError(f"there is no service {given!r}; for a tag, write service(NAME, tag=TAG), not TAG.NAME")
-        return [instance for instance in found if not tag or tag in instance.tags]
+        return one_per_address(instance for instance in found if not tag or tag in instance.tags)
 
     def services(self) -> dict[str, list[Instance]]:
         """The instances of all services, by their names."""
@@ -82,7 +82,7 @@ class TemplateFunctions:
             self._all = {}
             for instance in self._find(""):
                 self._all.setdefault(instance.service, []).append(instance)
-        return dict(self._all)
+        return {name: one_per_address(instances) for name, instances in self._all.items()}
 
     def env(self, name: str, default: object = _REQUIRED) -> object:
         """The value of an environment variable."""

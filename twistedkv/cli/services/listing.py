@@ -56,8 +56,8 @@ def reading_instances(name: str = "") -> Iterator[None]:
 async def list_instances(channel: Channel, name: str, tags: Sequence[str], state: str | None) -> None:
     """List service instances and their health.
 
-    The state is passing, failing, maintenance or leaving. For an instance that is not passing, the list shows how long
-    it has been in that state, and the last check output or the maintenance reason.
+    The state is passing, warning, failing, maintenance or leaving. For an instance that is not passing, the list shows
+    how long it has been in that state, and the last check output, the maintenance reason, or that its node is down.
     """
     log_to_terminal()
 
@@ -99,13 +99,16 @@ def _show(statuses: Sequence[Status]) -> None:
         "AGE": lambda status: age(status.instance.since),
         "STATE": state,
     }
+    if any(status.instance.node for status in statuses):
+        columns["NODE"] = lambda status: status.instance.node
+        columns["ID"] = lambda status: status.instance.id
     if any(status.instance.weight != 1 for status in statuses):
         columns["WEIGHT"] = lambda status: str(status.instance.weight)
     if any(status.instance.meta for status in statuses):
         columns["META"] = lambda status: ",".join(f"{name}={value}" for name, value in status.instance.meta.items())
     if any(map(_details, statuses)):
         columns["DETAILS"] = _details
-    rows = [[cell(status) for cell in columns.values()] for status in statuses]
+    rows = [[_in_one_line(cell(status)) for cell in columns.values()] for status in statuses]
     numbers = [at for at, title in enumerate(columns) if title in ("AGE", "WEIGHT")]
     show_table(list(columns), rows, [described_status(status) for status in statuses], numbers)
 
@@ -119,4 +122,11 @@ def _details(status: Status) -> str:
         text = f"(not registered) {text}".rstrip()
     if len(text) > _DETAILS_LENGTH:
         text = text[: _DETAILS_LENGTH - 1] + "…"
-    return printable(text.encode(errors="replace"))
+    return text
+
+
+def _in_one_line(text: str) -> str:
+    """Escape what a terminal would interpret. A no-break space and the joiners of Persian are ordinary text."""
+    if text.isprintable():
+        return text
+    return "".join(char if char in "\u00a0\u200c\u200d" else printable(char.encode(errors="replace")) for char in text)

@@ -1,4 +1,4 @@
-"""``service disable`` and ``service enable``: take instances out for maintenance, and put them back."""
+"""``service disable``, ``enable`` and ``forget``: take instances out and put them back, and remove dead nodes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.output import show
 from twistedkv.cli.services.listing import reading_instances, service_name
 from twistedkv.cli.session import connected
-from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.instances import Instance, InstanceIdentity
+from twistedkv.client.discovery.nodes import forget_node
 from twistedkv.client.discovery.statuses import (
     MAX_REASON_LENGTH,
     STATUSES,
@@ -26,7 +27,6 @@ from twistedkv.client.discovery.statuses import (
     begin_maintenance,
     end_maintenance,
     read_entries,
-    report_key,
     statuses_of,
 )
 from twistedkv.client.transport.channel import Channel
@@ -52,18 +52,19 @@ async def disable(channel: Channel, name: str, addresses: Sequence[str], reason:
     """Put instances into maintenance, from any machine.
 
     The instances receive no requests until they are enabled, even if they restart. Their programs and checks keep
-    running. An ADDRESS without a port means all instances of the service on that host. The command waits up to five
-    seconds for the instances to react, and then prints their states.
+    running. An ADDRESS means all instances of the service there, and without a port, all on that host. The command
+    waits up to five seconds for the instances to react, and then prints their states.
     """
     if len(reason) > MAX_REASON_LENGTH:
         raise CommandError(f"a reason can have {MAX_REASON_LENGTH} characters", ExitStatus.BAD_ARGUMENTS)
     statuses = await _matching_statuses(channel, name, addresses)
-    for status in statuses:
+    for status in {status.instance.address: status for status in statuses}.values():
         await begin_maintenance(channel, status, printable(reason.encode(errors="replace")))
-    entries = await _after_reaction(channel, name, statuses, _has_yet_to_leave)
+    entries = await _after_reaction(channel, name, statuses, _yet_to_leave)
     _show(statuses, entries)
-    for status in statuses:
-        for key in _keys_listing(status.instance, entries):
+    disabled = {status.instance.identity for status in statuses}
+    for key, entry in entries.items():
+        if isinstance(entry, Instance) and entry.identity in disabled:
             say(
                 f"{printable(key)} still exists, so readers that know only such keys, as Go's resolver does, still find"
                 " the instance; delete the key, or stop the program that has registered it"
@@ -79,7 +80,23 @@ async def enable(channel: Channel, name: str, addresses: Sequence[str]) -> None:
     statuses = await _matching_statuses(channel, name, addresses)
     for status in statuses:
         await end_maintenance(channel, status.instance)
-    _show(statuses, await _after_reaction(channel, name, statuses, _has_yet_to_return))
+    _show(statuses, await _after_reaction(channel, name, statuses, _yet_to_return))
+
+
+@click.command(cls=Command, example="service forget n2")
+@click.argument("node")
+@connected
+async def forget(channel: Channel, node: str) -> None:
+    """Remove a node that is down, and its instances, from the catalog.
+
+    This is for machines that ran `tkv service serve --consul-register`. A node whose agent is running stays, and one
+    whose agent starts again returns with its services. To prevent that, also delete the prefix consul/agents/NODE/.
+    """
+    node = printable(node.lower().encode(errors="replace"))
+    with reading_instances():
+        if not await forget_node(channel, node):
+            raise CommandError(f"there is no node {node}; `tkv service list` shows the nodes of instances")
+    show(None, [f"{node} is removed, unless its agent is running"], {"node": node})
 
 
 async def _read(channel: Channel, name: str) -> Entries:
@@ -112,46 +129,45 @@ def _matches(pattern: Instance, instance: Instance) -> bool:
 
 
 async def _after_reaction(
-    channel: Channel, name: str, statuses: Sequence[Status], is_awaited: Callable[[Instance, Entries], bool]
+    channel: Channel, name: str, statuses: Sequence[Status], awaited: Callable[[Entries], set[InstanceIdentity]]
 ) -> Entries:
-    """Poll the service's entries until ``is_awaited`` is false for every instance, or for at most ``REACTION_S``."""
+    """Poll the service's entries until none of the instances is ``awaited``, or for at most ``REACTION_S``."""
     clock = channel.reactor
     until_s = clock.seconds() + REACTION_S
     while True:
         entries = await _read(channel, name)
-        if clock.seconds() >= until_s or not any(is_awaited(status.instance, entries) for status in statuses):
+        if clock.seconds() >= until_s or awaited(entries).isdisjoint(status.instance.identity for status in statuses):
             return entries
         await deferLater(clock, _POLL_S)
 
 
-def _has_yet_to_leave(instance: Instance, entries: Entries) -> bool:
-    """Whether a key of the instance is still to be deleted.
-
-    Only a program with a health report reacts to maintenance.
-    """
-    return report_key(instance) in entries and bool(_keys_listing(instance, entries))
+def _yet_to_leave(entries: Entries) -> set[InstanceIdentity]:
+    """The instances whose keys are still to be deleted. Only a program with a health report reacts to maintenance."""
+    return {report.identity for report in _live_reports(entries)} & _listed(entries)
 
 
-def _has_yet_to_return(instance: Instance, entries: Entries) -> bool:
-    report = entries.get(report_key(instance))
-    is_well = (
-        isinstance(report, HealthReport) and not report.is_leaving and all(check.is_passing for check in report.checks)
-    )
-    return is_well and not _keys_listing(instance, entries)
+def _yet_to_return(entries: Entries) -> set[InstanceIdentity]:
+    well = (report for report in _live_reports(entries) if all(check.is_passing for check in report.checks))
+    return {report.identity for report in well if not report.is_leaving} - _listed(entries)
 
 
-def _keys_listing(instance: Instance, entries: Entries) -> list[bytes]:
-    """The keys below ``services/`` that register an instance."""
-    return [key for key, entry in entries.items() if isinstance(entry, Instance) and entry.address == instance.address]
+def _live_reports(entries: Entries) -> list[HealthReport]:
+    return [entry for entry in entries.values() if isinstance(entry, HealthReport) and not entry.is_retained]
+
+
+def _listed(entries: Entries) -> set[InstanceIdentity]:
+    """The instances that have a key below ``services/``."""
+    return {entry.identity for entry in entries.values() if isinstance(entry, Instance)}
 
 
 def _show(statuses: Sequence[Status], entries: Entries) -> None:
     """Print the current state of the instances."""
-    now = {status.instance.address: status for status in statuses_of(entries)}
+    now = {status.instance.identity: status for status in statuses_of(entries)}
     lines, described = [], []
     for instance in (status.instance for status in statuses):
-        status = now.get(instance.address)
-        lines.append(f"{instance.service} {instance.address} is {_state_text(status)}")
+        status = now.get(instance.identity)
+        owner = f" ({instance.id} on {instance.node})" if instance.node else ""
+        lines.append(f"{instance.service} {instance.address}{owner} is {_state_text(status)}")
         if status is not None:
             described.append(described_status(status))
     show(None, lines, described)

@@ -7,6 +7,7 @@ import re
 from codecs import BOM_UTF8
 from contextlib import AsyncExitStack, ExitStack, suppress
 from ipaddress import ip_address
+from math import ceil
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -15,11 +16,13 @@ from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 
 from twistedkv.agent.http.consul.exposedkeys import ExposedKeys, ExposedMirror
-from twistedkv.agent.http.consul.registry import AGENTS, AgentRegistry
-from twistedkv.agent.http.consul.resource import DEFAULT_DATACENTER, ConsulSettings, default_node
+from twistedkv.agent.http.consul.nodekeys import DEFAULT_RETENTION_S
+from twistedkv.agent.http.consul.registry import AgentRegistry
+from twistedkv.agent.http.consul.resource import ConsulSettings
 from twistedkv.agent.http.service import HTTPService
 from twistedkv.agent.listening import ListeningService, reserve_descriptors
 from twistedkv.agent.messages import say
+from twistedkv.agent.nodes import DEFAULT_DATACENTER, Node, default_node
 from twistedkv.agent.supervisor import SignalForwarder, run_until
 from twistedkv.agent.supervisor.readiness import notify_ready
 from twistedkv.cli.command import Command
@@ -27,9 +30,11 @@ from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.services.listing import reading_instances
 from twistedkv.cli.services.log import log_to_terminal
+from twistedkv.cli.services.options import NonNegativeDuration
 from twistedkv.cli.session import connected
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import SERVICES, Instance
+from twistedkv.client.discovery.nodes import AGENTS, NODES
 from twistedkv.client.discovery.statuses import STATUSES
 from twistedkv.client.transport.channel import Channel
 from twistedkv.config.addresses import own_addresses
@@ -46,7 +51,9 @@ _REQUIREMENTS: Final = (
     ("--consul-token-file", "--consul-register", "--consul-kv"),
     ("--node", "--consul-register"),
     ("--advertise-address", "--consul-register"),
+    ("--forget-after", "--consul-register"),
 )
+_MAX_RETENTION_S: Final = 365 * 86_400
 
 
 class _HTTPOptions(NamedTuple):
@@ -57,6 +64,7 @@ class _HTTPOptions(NamedTuple):
     consul_token_file: str | None
     node: str | None
     advertise_address: str | None
+    forget_after: int | None
 
 
 def _listen_address(_: click.Context, __: click.Parameter, text: str | None) -> tuple[str, int] | None:
@@ -92,6 +100,12 @@ def _host(_: click.Context, __: click.Parameter, text: str | None) -> str | None
     raise click.BadParameter(f"{text!r} is not an IP address or a host name that others can reach, such as 10.0.0.5")
 
 
+def _retention_s(_: click.Context, __: click.Parameter, seconds: float | None) -> int | None:
+    if seconds is not None and seconds > _MAX_RETENTION_S:
+        raise click.BadParameter("the longest time is 365d")
+    return None if seconds is None else ceil(seconds)
+
+
 def _prefixes(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> tuple[bytes, ...]:
     prefixes = tuple(map(os.fsencode, texts))
     for text, prefix in zip(texts, prefixes, strict=True):
@@ -99,7 +113,7 @@ def _prefixes(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> 
             raise click.BadParameter(f"{text!r} is empty or begins with a slash; use a prefix such as config/")
         if _overlap(prefix, AGENTS):
             raise click.BadParameter(f"{text!r} would expose {AGENTS.decode()}, where agents store their checks")
-        if _overlap(prefix, SERVICES) or _overlap(prefix, STATUSES):
+        if any(_overlap(prefix, other) for other in (SERVICES, STATUSES, NODES)):
             say(f"--consul-kv {text} overlaps the keys of the catalog, so applications can add and delete instances")
     return prefixes
 
@@ -140,13 +154,19 @@ def _overlap(prefix: bytes, other: bytes) -> bool:
     "--node",
     metavar="NAME",
     callback=_node,
-    help="Name under which the registrations are stored; unique to each agent.  [default: the host name]",
+    help="Name of this agent's node; unique to each agent.  [default: the host name]",
 )
 @click.option(
     "--advertise-address",
     metavar="HOST",
     callback=_host,
-    help="Address of services that register without one.  [default: this machine's address]",
+    help="Address of the node, and of services that register without one.  [default: this machine's address]",
+)
+@click.option(
+    "--forget-after",
+    type=NonNegativeDuration(),
+    callback=_retention_s,
+    help="How long this node stays in the catalog as critical if the agent dies.  [default: 72h]",
 )
 @connected
 async def serve(
@@ -165,8 +185,9 @@ async def serve(
     that clients keep their cached results. `tkv help discovery` lists the names and paths.
 
     With --consul-register, applications register services with this command's permissions, and it runs their health
-    checks. Their definitions are stored under consul/agents/NODE/, so they survive a restart. With --consul-kv, they
-    read and write keys with this command's permissions, and it keeps those keys in memory.
+    checks. Their definitions are stored under consul/agents/NODE/, so they survive a restart. If the agent is stopped
+    by a signal, its node leaves the catalog. If it dies, the node is critical. With --consul-kv, applications read and
+    write keys with this command's permissions, and it keeps those keys in memory.
 
     A UDP response is as large as the client allows, but at most 1,232 bytes for a client with a public address. On
     macOS, give --dns a single address, because with 0.0.0.0 a UDP response can come from the wrong one.
@@ -188,17 +209,17 @@ async def serve(
         raise CommandError(f"{domain!r} cannot be a domain in DNS", ExitStatus.BAD_ARGUMENTS)
     http_options = _HTTPOptions(**options)
     _check_http_options(http, http_options)
-    reactor, catalog, limits = channel.reactor, Catalog(channel), reserve_descriptors()
-    registry = None
-    if http_options.consul_register:
-        own_address = http_options.advertise_address or next(iter(own_addresses("0.0.0.0")), "127.0.0.1")
-        registry = AgentRegistry(channel, catalog, http_options.node or default_node(), own_address)
+    reactor, catalog, limits = channel.reactor, Catalog(channel, with_nodes=True), reserve_descriptors()
+    own_address = http_options.advertise_address or next(iter(own_addresses("0.0.0.0")), "127.0.0.1")
+    node, datacenter = Node(http_options.node or default_node(), own_address), datacenter.lower()
+    retention_s = DEFAULT_RETENTION_S if http_options.forget_after is None else http_options.forget_after
+    registry = AgentRegistry(channel, catalog, node, retention_s) if http_options.consul_register else None
     keys = ExposedKeys(channel, http_options.consul_kv) if http_options.consul_kv else None
     servers: list[ListeningService] = []
     if dns:
-        servers.append(DNSService(reactor, dns, limits.dns, catalog, domain))
+        servers.append(DNSService(reactor, dns, limits.dns, catalog, domain, datacenter, node))
     if http:
-        consul = ConsulSettings(datacenter, registry, _token(http_options.consul_token_file), keys)
+        consul = ConsulSettings(datacenter, registry, _token(http_options.consul_token_file), keys, node)
         cert_file, key_file = http_options.http_cert_file, http_options.http_key_file
         tls = None if cert_file is None or key_file is None else TLSConfig(cert_file, key_file)
         with as_command_error(CertificateError, status=ExitStatus.BAD_ARGUMENTS):
@@ -210,7 +231,7 @@ async def serve(
             if registry is not None:
                 await _begin(registry, "readwrite", stack)
                 count = len(registry.services)
-                say(f"the node {registry.node} has the address {registry.address}; registered services: {count}")
+                say(f"the node {node.name} has the address {node.address}; registered services: {count}")
             for mirror in keys.mirrors if keys else ():
                 await _begin(mirror, "read or readwrite", stack)
             say("serving " + " and ".join(f"{server.name} on {_shown(*server.address)}" for server in servers))
@@ -231,6 +252,7 @@ async def serve(
 
 def _check_http_options(http: tuple[str, int] | None, http_options: _HTTPOptions) -> None:
     values = http_options._asdict() | {"http": http}
+    values["forget_after"] = http_options.forget_after is not None  # The value 0 equals False.
     given = {f"--{name.replace('_', '-')}" for name, value in values.items() if value not in (None, False, ())}
     for option, *needed in _REQUIREMENTS:
         if option in given and given.isdisjoint(needed):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
+from math import inf
 from typing import Final
 
 from twisted.internet.defer import Deferred, TimeoutError
@@ -72,6 +73,8 @@ class Lease:
         ttl_s: how long the lease remains if this program crashes. The server may grant a longer TTL than requested.
     """
 
+    _max_renewal_interval_s = inf
+
     def __init__(self, channel: Channel, ttl_s: int) -> None:
         self._channel = channel
         self._renewal: _Renewal | None = None
@@ -96,7 +99,7 @@ class Lease:
             return
         granted, asked_s = await grant_lease(self._channel, LeaseGrantRequest(TTL=self.ttl_s))
         self.id, self.ttl_s = granted.ID, granted.TTL
-        self._renewal = _Renewal(self._channel, self.id)
+        self._renewal = _Renewal(self._channel, self.id, self._max_renewal_interval_s)
         self._renewal.renewed(asked_s, self.ttl_s)
         self._keeping = Deferred.fromCoroutine(self._keep(self._renewal))
         self._keeping.addErrback(self._failed).addBoth(self._lost)
@@ -158,8 +161,9 @@ class Lease:
 class _Renewal:
     """The stream that renews a lease."""
 
-    def __init__(self, channel: Channel, lease_id: int) -> None:
+    def __init__(self, channel: Channel, lease_id: int, max_interval_s: float = inf) -> None:
         self._channel = channel
+        self._max_interval_s = max_interval_s
         self._clock = channel.reactor
         self._id = lease_id
         self._stream: StreamingCall[LeaseKeepAliveRequest, LeaseKeepAliveResponse] | None = None
@@ -182,7 +186,7 @@ class _Renewal:
 
     def renewed(self, asked_s: float, ttl_s: int) -> None:
         """Record that the server has granted or renewed the lease, after it was asked at ``asked_s``."""
-        self._attempt_s = ttl_s / _RENEWALS_PER_TTL
+        self._attempt_s = min(ttl_s / _RENEWALS_PER_TTL, self._max_interval_s)
         self._expires_s = asked_s + ttl_s
         self._renew_s = asked_s + self._attempt_s
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final
@@ -16,8 +17,9 @@ from twisted.logger import Logger
 from twistedkv.client.awaitable import returns_deferred
 from twistedkv.client.concurrency.task import PersistentTask
 from twistedkv.client.discovery.entries import CatalogEntries
-from twistedkv.client.discovery.instances import SERVICES, Instance, is_service_name
+from twistedkv.client.discovery.instances import SERVICES, Instance, InstanceIdentity, is_service_name
 from twistedkv.client.discovery.mergedwatch import MergedWatch
+from twistedkv.client.discovery.nodes import NODES
 from twistedkv.client.discovery.outages import GRACE_S, OutageDetector, ProbeReply, ServerProbe
 from twistedkv.client.discovery.statuses import STATUSES, Status, passing
 from twistedkv.client.kv.rangereader import RangeReader
@@ -34,6 +36,9 @@ MAX_EMPTY_SERVICES: Final = 10_000
 # The interval at which the catalog checks whether it has been granted the permission to read the statuses.
 PERMISSION_CHECK_S: Final = 30.0
 
+# The new status of each instance that has changed; None if it is gone. A node's own status has no service.
+StatusChanges = Mapping[InstanceIdentity, Status | None]
+
 _log = Logger()
 
 
@@ -42,13 +47,13 @@ class _Service:
     """The instances of one service. Its sequences are built on demand, so a change costs the same at any size."""
 
     index: int = 0
-    by_address: dict[str, Status] = field(default_factory=dict)
+    by_identity: dict[InstanceIdentity, Status] = field(default_factory=dict)
     _statuses: Sequence[Status] | None = None
     _instances: Sequence[Instance] | None = None
 
     def statuses(self) -> Sequence[Status]:
         if self._statuses is None:
-            self._statuses = tuple(self.by_address[address] for address in sorted(self.by_address))
+            self._statuses = tuple(self.by_identity[identity] for identity in sorted(self.by_identity))
         return self._statuses
 
     def instances(self) -> Sequence[Instance]:
@@ -56,15 +61,15 @@ class _Service:
             self._instances = tuple(passing(self.statuses()))
         return self._instances
 
-    def update(self, address: str, status: Status | None) -> bool:
+    def update(self, identity: InstanceIdentity, status: Status | None) -> bool:
         """Set an instance's status, and return whether it changed. A new lease alone, after an outage, is no change."""
-        before = self.by_address.get(address)
+        before = self.by_identity.get(identity)
         if status == before and _times(status) == _times(before):
             return False
         if status is None:
-            del self.by_address[address]
+            del self.by_identity[identity]
         else:
-            self.by_address[address] = status
+            self.by_identity[identity] = status
         self._statuses = self._instances = None
         return True
 
@@ -78,6 +83,7 @@ class Catalog(PersistentTask):
     Args:
         name: follow only this service, which needs only the permissions for its keys.
         probe: to share with other catalogs of the channel.
+        with_nodes: also follow the nodes of agents, if the user may read them. Only :meth:`subscribe` reports them.
 
     Attributes:
         is_loaded: whether the services have been read. Until then, the catalog is empty.
@@ -86,7 +92,9 @@ class Catalog(PersistentTask):
         ValueError: the name is not a valid service name.
     """
 
-    def __init__(self, channel: Channel, name: str = "", *, probe: ServerProbe | None = None) -> None:
+    def __init__(
+        self, channel: Channel, name: str = "", *, probe: ServerProbe | None = None, with_nodes: bool = False
+    ) -> None:
         if name and not is_service_name(name):
             raise ValueError(f"{name!r} cannot be the name of a service; use lower-case letters, digits, _ and -")
         super().__init__(channel, f"follow the service {name}" if name else "follow the services")
@@ -99,10 +107,13 @@ class Catalog(PersistentTask):
         self._entries = CatalogEntries(self._outages)
         self._watch: MergedWatch | None = None
         self._has_statuses = True
+        self._has_nodes = with_nodes
         self._is_keeping = False  # Whether the catalog is keeping instances whose leases have expired.
         self._revision = 0  # The revision of the latest change.
         self._publishing: IDelayedCall | None = None
         self._services: dict[str, _Service] = {}
+        self._nodes = _Service()
+        self._subscribers: list[Callable[[StatusChanges], object]] = []
         self._emptied: dict[str, int] = {}  # The indexes of services without instances, lowest first.
         self._forgotten_index = 0  # The highest index that was dropped from `_emptied`.
         self._index = 1
@@ -137,6 +148,17 @@ class Catalog(PersistentTask):
         """All instances of a service in any state, by address. It is the same object until the service changes."""
         self._warn_if_unknown(service)
         return self._services[service].statuses() if service in self._services else ()
+
+    def status(self, identity: InstanceIdentity) -> Status | None:
+        """The status of the instance with an ``identity``; None if there is no such instance."""
+        service = self._services.get(identity.service) if identity.service else self._nodes
+        return None if service is None else service.by_identity.get(identity)
+
+    def subscribe(self, subscriber: Callable[[StatusChanges], object]) -> None:
+        """Call a function now with all statuses by identity, and later with those that change. None means removal."""
+        self._subscribers.append(subscriber)
+        services = (*self._services.values(), self._nodes)
+        subscriber({identity: status for service in services for identity, status in service.by_identity.items()})
 
     def index(self, service: str) -> int:
         """A number that grows with each change of a service, even the removal of its last instance; 0 if unknown."""
@@ -189,8 +211,11 @@ class Catalog(PersistentTask):
         try:
             await self._read()
             prefixes = [self._listed, self._reported] if self._has_statuses else [self._listed]
-            with MergedWatch(self._channel, prefixes, self._revision, self._apply) as watch:
-                await self._follow(watch)
+            # The nodes have a separate watch. If it were merged, each change would wait for the progress of that watch.
+            groups = [prefixes, [NODES]] if self._has_nodes else [prefixes]
+            with ExitStack() as stack:
+                watches = [MergedWatch(self._channel, group, self._revision, self._apply) for group in groups]
+                await self._follow(*map(stack.enter_context, watches))
         except CompactedError:  # This is also raised if a backup was restored, which lacks the latest registrations.
             self._outages.interrupt()
         except PermissionDeniedError:
@@ -211,18 +236,27 @@ class Catalog(PersistentTask):
             self._has_statuses = False
         else:
             self._has_statuses = True
+        try:
+            if self._has_nodes:
+                pairs += await _pairs_of(RangeReader(self._channel, NODES, listed.revision))
+        except PermissionDeniedError:
+            self._has_nodes = False
+            advice = "to see nodes without services, grant the permission to read the prefix {prefix}, and restart"
+            _log.info(advice, prefix=NODES.decode())
         self._entries.replace(pairs)
         self._revision = listed.revision
         self._publish_soon()
 
-    async def _follow(self, watch: MergedWatch) -> None:
-        await watch.create()
+    async def _follow(self, watch: MergedWatch, *others: MergedWatch) -> None:
+        for each in (watch, *others):
+            await each.create()
         self._watch = watch
         self._outages.confirm(ProbeReply(self._channel.reactor.seconds(), self._revision))
         self.is_loaded = True
         self._publish()
         self._succeeded()
         work = [watch.follow(), self._probe_server(watch), *([] if self._has_statuses else [self._until_permitted()])]
+        work += [other.follow() for other in others]
         await first_of(*map(Deferred.fromCoroutine, work))
 
     async def _probe_server(self, watch: MergedWatch) -> None:
@@ -257,7 +291,7 @@ class Catalog(PersistentTask):
                 self._entries.delete(event.kv.key)
             else:
                 self._entries.put(event.kv)
-        self._revision = events[-1].kv.mod_revision
+        self._revision = max(self._revision, events[-1].kv.mod_revision)
         self._publish_soon()
 
     async def _clean_up(self) -> None:
@@ -272,19 +306,22 @@ class Catalog(PersistentTask):
             self._publishing = self._channel.reactor.callLater(0, self._publish)
 
     def _publish(self) -> None:
-        changed = set()
+        changes = {}
         for identity, status in self._entries.take_changes().items():
-            service = self._services.setdefault(identity.service, _Service())
-            if service.update(identity.address, status):
-                changed.add(identity.service)
-            if not service.by_address:
-                del self._services[identity.service]
-        if not changed:
+            service = self._services.setdefault(identity.service, _Service()) if identity.service else self._nodes
+            if service.update(identity, status):
+                changes[identity] = status
+            if not service.by_identity:
+                self._services.pop(identity.service, None)
+        if not changes:
             return
+        changed = {identity.service for identity in changes} - {""}
         # With the revision, an index is still valid after a restart of the program. A restored backup has a lower one.
         self._index = max(self._index + 1, self._revision)
         for name in changed:
             self._set_index(name)
+        for subscriber in self._subscribers:
+            subscriber(changes)
         for group in [self._waiting_by_service.pop(name, None) for name in (*sorted(changed), "")]:
             if group is not None:
                 group.fire(None)

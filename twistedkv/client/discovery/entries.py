@@ -4,19 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
 
-from twistedkv.client.discovery.instances import Instance, log_malformed
+from twistedkv.client.discovery.instances import Instance, InstanceIdentity, log_malformed
+from twistedkv.client.discovery.nodes import NODES, parse_node_report
 from twistedkv.client.discovery.outages import Outage, OutageDetector
 from twistedkv.client.discovery.statuses import Entry, HealthReport, Maintenance, Status, parse_entry, statuses_of
 from twistedkv.pb.kv_pb2 import KeyValue
-
-
-class InstanceIdentity(NamedTuple):
-    """Identifies the instance to which a key belongs."""
-
-    service: str
-    address: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,18 +20,13 @@ class _Known:
     revision: int
     unaffected_by: Outage | None  # If the key is deleted because of this outage, it is not kept.
 
-    @property
-    def identity(self) -> InstanceIdentity:
-        named = self.entry.instance if isinstance(self.entry, HealthReport) else self.entry
-        return InstanceIdentity(named.service, named.address)
-
 
 class CatalogEntries:
     """The service keys that a catalog knows. The cost of a change does not depend on the number of instances.
 
     A key that is deleted during an outage or its grace period is kept until it is put again or that period ends, unless
 
-    - it has no lease, so it has not expired;
+    - it has no lease or is a retained report, so it has not expired because of the outage;
     - its instance has said that it fails or leaves, or is in maintenance;
     - it is new since the outage began, or has got a new lease since the outage ended.
     """
@@ -46,7 +34,8 @@ class CatalogEntries:
     def __init__(self, outages: OutageDetector) -> None:
         self._outages = outages
         self._known: dict[bytes, _Known] = {}
-        self._by_identity: dict[InstanceIdentity, dict[bytes, Entry]] = {}
+        # The entries of each instance, grouped by the instance's identity without its node.
+        self._by_address: dict[InstanceIdentity, dict[InstanceIdentity, dict[bytes, Entry]]] = {}
         # The known keys that have been deleted, with the outage because of which each is kept.
         self._kept: dict[bytes, Outage] = {}
         self._changed: set[InstanceIdentity] = set()
@@ -63,15 +52,16 @@ class CatalogEntries:
             return
         self._remove(key)
         try:
-            entry = parse_entry(key, pair.value)
+            entry = (parse_node_report if key.startswith(NODES) else parse_entry)(key, pair.value)
         except ValueError as error:
             log_malformed(key, error)
             return
         unaffected_by = self._unaffected_by(pair, before)
-        known = self._known[key] = _Known(entry, pair.value, pair.lease, pair.mod_revision, unaffected_by)
-        self._by_identity.setdefault(known.identity, {})[key] = entry
-        self._changed.add(known.identity)
-        self._drop_if_withdrawn(known.identity)
+        self._known[key] = _Known(entry, pair.value, pair.lease, pair.mod_revision, unaffected_by)
+        self._by_address.setdefault(entry.identity.without_node, {}).setdefault(entry.identity, {})[key] = entry
+        for identity in self._affected_by(entry):
+            self._changed.add(identity)
+            self._drop_if_withdrawn(identity)
 
     def delete(self, key: bytes) -> None:
         """Apply the deletion of a key."""
@@ -80,7 +70,7 @@ class CatalogEntries:
             return
         if outage is not None and self._deserves_grace(self._known[key], outage):
             self._kept[key] = outage
-            self._drop_if_withdrawn(self._known[key].identity)
+            self._drop_if_withdrawn(self._known[key].entry.identity)
         else:
             self._remove(key)
 
@@ -119,7 +109,30 @@ class CatalogEntries:
     def take_changes(self) -> dict[InstanceIdentity, Status | None]:
         """The status of each instance whose keys have changed since the last call; None if it is gone."""
         changed, self._changed = self._changed, set()
-        return {identity: next(iter(statuses_of(self._by_identity.get(identity, {}))), None) for identity in changed}
+        return {identity: self._status(identity) for identity in changed}
+
+    def _status(self, identity: InstanceIdentity) -> Status | None:
+        status = next(
+            (each for each in statuses_of(self._entries_of(identity)) if each.instance.identity == identity), None
+        )
+        if status is not None and not status.is_registered and not identity.node:
+            return (
+                status if len(self._by_address[identity]) == 1 else None
+            )  # Otherwise the others show the maintenance.
+        return status
+
+    def _entries_of(self, identity: InstanceIdentity) -> dict[bytes, Entry]:
+        """The entries of an instance, with the maintenance of its address."""
+        at_address = self._by_address.get(identity.without_node, {})
+        general = at_address.get(identity.without_node, {})
+        disabling = {key: entry for key, entry in general.items() if isinstance(entry, Maintenance)}
+        return at_address.get(identity, {}) | disabling
+
+    def _affected_by(self, entry: Entry) -> set[InstanceIdentity]:
+        """The identities whose status depends on a known entry."""
+        address = entry.identity.without_node
+        is_general = isinstance(entry, Maintenance) and not entry.node
+        return set(self._by_address[address]) if is_general else {entry.identity, address}
 
     def _unaffected_by(self, pair: KeyValue, before: _Known | None) -> Outage | None:
         outage = self._outages.outage
@@ -132,11 +145,11 @@ class CatalogEntries:
 
     @staticmethod
     def _deserves_grace(known: _Known, outage: Outage) -> bool:
-        is_leaving = isinstance(known.entry, HealthReport) and known.entry.is_leaving
-        return bool(known.lease) and known.unaffected_by is not outage and not is_leaving
+        is_exempt = isinstance(known.entry, HealthReport) and (known.entry.is_leaving or known.entry.is_retained)
+        return bool(known.lease) and known.unaffected_by is not outage and not is_exempt
 
     def _drop_if_withdrawn(self, identity: InstanceIdentity) -> None:
-        entries = self._by_identity[identity]
+        entries = self._entries_of(identity)
         kept = [key for key, entry in entries.items() if key in self._kept and isinstance(entry, Instance)]
         if kept and any(map(_withdraws, entries.values())):
             for key in kept:
@@ -147,14 +160,18 @@ class CatalogEntries:
         if known is None:
             return
         self._kept.pop(key, None)
-        self._changed.add(known.identity)
-        del self._by_identity[known.identity][key]
-        if not self._by_identity[known.identity]:
-            del self._by_identity[known.identity]
+        self._changed |= self._affected_by(known.entry)
+        identity = known.entry.identity
+        at_address = self._by_address[identity.without_node]
+        del at_address[identity][key]
+        if not at_address[identity]:
+            del at_address[identity]
+        if not at_address:
+            del self._by_address[identity.without_node]
 
 
 def _withdraws(entry: Entry) -> bool:
     """Whether an entry says that its instance must get no requests."""
     if isinstance(entry, HealthReport):
-        return entry.is_leaving or not all(check.is_passing for check in entry.checks)
+        return not entry.is_retained and (entry.is_leaving or not all(check.is_passing for check in entry.checks))
     return isinstance(entry, Maintenance)

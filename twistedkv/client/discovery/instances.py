@@ -13,8 +13,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from ipaddress import ip_address
-from typing import Any, Final
-from urllib.parse import urlsplit
+from typing import Any, Final, NamedTuple
+from urllib.parse import quote, urlsplit
 
 from twisted.logger import Logger
 
@@ -30,6 +30,7 @@ MAX_META_VALUE_LENGTH: Final = 512
 _LABEL: Final = re.compile(r"[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?")  # RFC 1123 §2.1, and _ as in Consul
 _HOST: Final = re.compile(r"(?=.{1,253}\Z)(?![0-9.]+\Z)([a-z0-9_][a-z0-9_-]{0,62})(\.[a-z0-9_][a-z0-9_-]{0,62})*")
 _META_NAME: Final = re.compile(rf"[A-Za-z0-9_-]{{1,{MAX_META_NAME_LENGTH}}}")
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")  # JSON can hold one, but UTF-8 cannot.
 _PORTS: Final = {"http": 80, "https": 443}
 
 _log = Logger()
@@ -42,6 +43,26 @@ OnMalformed = Callable[[bytes, ValueError], None]
 
 class _AddressError(ValueError):
     """An address is invalid. The message quotes it."""
+
+
+class InstanceIdentity(NamedTuple):
+    """Identifies an instance. Only those of an agent have a node and an ID, and can share an address."""
+
+    service: str
+    address: str
+    node: str = ""
+    id: str = ""
+
+    @property
+    def without_node(self) -> InstanceIdentity:
+        """The identity that stands for the whole address."""
+        return InstanceIdentity(self.service, self.address)
+
+    @property
+    def path(self) -> bytes:
+        """``NAME/ADDRESS``, or with a node, ``NAME/ADDRESS+NODE+ID``, in which the last two are percent-encoded."""
+        suffix = f"+{quote(self.node, safe='')}+{quote(self.id, safe='')}" if self.node else ""
+        return f"{self.service}/{self.address}{suffix}".encode()
 
 
 @dataclass(frozen=True, slots=True, init=False)
@@ -58,6 +79,8 @@ class Instance:
         consul: what a client of Consul's API has registered besides, such as ``ID``; empty for other instances.
         host: the host in the address.
         port: the port in the address; None if it has none.
+        node, id: the node whose agent has registered the instance through Consul's API, and the instance's ID on that
+            node; empty for other instances.
 
     Raises:
         ValueError: the address, a tag, the metadata or the weight is invalid.
@@ -72,6 +95,9 @@ class Instance:
     consul: Mapping[str, Any] = field(hash=False, repr=False)
     host: str = field(init=False, repr=False)
     port: int | None = field(init=False, repr=False)
+    node: str = field(init=False, repr=False)
+    id: str = field(init=False, repr=False)
+    identity: InstanceIdentity = field(init=False, repr=False)
 
     def __init__(
         self,
@@ -85,9 +111,11 @@ class Instance:
         consul: Mapping[str, Any] | None = None,
     ) -> None:
         host, port = _split(address)
+        node, service_id = node_and_id(consul or {})
+        address = (f"[{host}]" if ":" in host else host) + ("" if port is None else f":{port}")
         values = {
             "service": service,
-            "address": (f"[{host}]" if ":" in host else host) + ("" if port is None else f":{port}"),
+            "address": address,
             "tags": _checked_tags(tags),
             "since": since,
             "meta": _checked_meta(meta or {}),
@@ -95,13 +123,16 @@ class Instance:
             "consul": dict(consul or {}),
             "host": host,
             "port": port,
+            "node": node,
+            "id": service_id,
+            "identity": InstanceIdentity(service, address, node, service_id),
         }
         for name, value in values.items():
             object.__setattr__(self, name, value)
 
     @property
     def key(self) -> bytes:
-        """The key under which the instance is registered.
+        """The key under which the instance is registered, unless another one with its address has that key.
 
         Raises:
             ValueError: the name of the service is not valid in DNS.
@@ -113,9 +144,16 @@ class Instance:
     def fields(self) -> dict[str, object]:
         """Return the fields of the instance's JSON. If ``since`` is not set, the current time is used."""
         since = (self.since or datetime.now(UTC)).isoformat(timespec="seconds")
-        fields: dict[str, object] = {"Op": 0, "Addr": self.address, "Metadata": None, "Tags": self.tags, "Since": since}
-        if self.meta:
-            fields["Meta"] = self.meta
+        # Release 1.1 rejects `Tags` and `Meta` with text that is not printable, such as a line break.
+        tags = tuple(tag for tag in self.tags if tag.isprintable())
+        meta = {name: value for name, value in self.meta.items() if value.isprintable()}
+        fields: dict[str, object] = {"Op": 0, "Addr": self.address, "Metadata": None, "Tags": tags, "Since": since}
+        if meta:
+            fields["Meta"] = meta
+        if tags != self.tags:
+            fields["AllTags"] = self.tags
+        if meta != self.meta:
+            fields["AllMeta"] = self.meta
         if self.weight != 1:
             fields["Weight"] = self.weight
         if self.consul:
@@ -152,12 +190,29 @@ class Instance:
         """
         meta, weight = {}, 1
         with suppress(ValueError):
-            meta = _checked_meta(fields.get("meta", {}))
+            meta = _checked_meta(fields.get("allmeta") or fields.get("meta", {}))
         with suppress(ValueError):
             weight = _checked_weight(fields.get("weight", 1))
         since = time_of(fields.get("since"))
         consul = fields["consul"] if isinstance(fields.get("consul"), dict) else None
-        return cls(service, fields["addr"], fields.get("tags") or (), since, meta=meta, weight=weight, consul=consul)
+        tags = fields.get("alltags") or fields.get("tags") or ()
+        return cls(service, fields["addr"], tags, since, meta=meta, weight=weight, consul=consul)
+
+
+def node_and_id(consul: Mapping[str, Any]) -> tuple[str, str]:
+    """The node and the ID in the field ``Consul`` of a value; both are empty unless both are valid."""
+    node, service_id = consul.get("Node"), consul.get("ID")
+    if isinstance(node, str) and isinstance(service_id, str) and node and (node + service_id).isprintable():
+        return node, service_id
+    return "", ""
+
+
+def one_per_address(instances: Iterable[Instance]) -> list[Instance]:
+    """The first of the instances of one service at each address."""
+    by_address: dict[str, Instance] = {}
+    for instance in instances:
+        by_address.setdefault(instance.address, instance)
+    return list(by_address.values())
 
 
 def json_fields(text: str) -> dict[str, Any]:
@@ -214,18 +269,22 @@ def instances_in(
 def counted_keys(by_key: Mapping[bytes, Instance]) -> list[bytes]:
     """One key for each instance, sorted by service and address.
 
-    If several keys have the same address, the key that is named after it is used, or else the last key.
+    If several keys have the same instance, the key that is named after its address is used, or else the last key.
     """
-    chosen: dict[tuple[str, str], bytes] = {}
+    chosen: dict[InstanceIdentity, bytes] = {}
     for key in sorted(by_key, key=lambda key: (key.endswith(b"/" + by_key[key].address.encode()), key)):
-        chosen[by_key[key].service, by_key[key].address] = key
+        chosen[by_key[key].identity] = key
     return [chosen[identity] for identity in sorted(chosen)]
+
+
+def _is_text(value: object) -> bool:
+    return isinstance(value, str) and not _SURROGATE.search(value)
 
 
 def _checked_tags(tags: Iterable[str]) -> tuple[str, ...]:
     found = (tags,) if isinstance(tags, str) else tuple(tags)
-    if not all(isinstance(tag, str) and tag and tag.isprintable() for tag in found):
-        raise ValueError("a tag must be printable text")
+    if not all(_is_text(tag) and tag for tag in found):
+        raise ValueError("a tag must be text, and not empty")
     return found
 
 
@@ -236,8 +295,8 @@ def _checked_meta(meta: object) -> dict[str, str]:
         if not (isinstance(name, str) and _META_NAME.fullmatch(name)):
             allowed = f"up to {MAX_META_NAME_LENGTH} letters, digits, _ and -"
             raise ValueError(f"{name!r} cannot be a name in metadata; use {allowed}")
-        if not (isinstance(value, str) and value.isprintable() and len(value) <= MAX_META_VALUE_LENGTH):
-            raise ValueError(f"the metadata {name} must be printable text of up to {MAX_META_VALUE_LENGTH} characters")
+        if not (_is_text(value) and len(value) <= MAX_META_VALUE_LENGTH):
+            raise ValueError(f"the metadata {name} must be text of up to {MAX_META_VALUE_LENGTH} characters")
     return dict(meta)
 
 

@@ -7,6 +7,14 @@ under a prefix of its own, and is optional: a program may lack the permission fo
   not.
 - ``service-status/NAME/ADDRESS/maintenance`` is a :class:`Maintenance`. It has no lease, so it outlasts a
   restart.
+
+The instances of an agent have more keys:
+
+- If another instance has the keys of the address, ``ADDRESS+NODE+ID`` takes the place of ``ADDRESS``, also below
+  ``services/``. Readers identify an instance by its values, and not by the names of its keys.
+- ``service-status/NAME/+NODE+ADDRESS`` is the *retained report*, a copy with a lease of days. If only this copy is
+  left, the node is down. Release 1.1 reads it as a second report of the instance. So it sorts and is written before the
+  report, which then takes precedence, and it has no ``Checks``, which could end the grace period after an outage.
 """
 
 from __future__ import annotations
@@ -23,18 +31,21 @@ from twistedkv.client.discovery.instances import (
     SERVICES,
     WRONG_SHAPE,
     Instance,
+    InstanceIdentity,
     OnMalformed,
     counted_keys,
     is_service_name,
     json_fields,
     log_malformed,
+    node_and_id,
     time_of,
 )
 from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
-from twistedkv.pb.methods import DELETE_RANGE, PUT
-from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest
+from twistedkv.pb.methods import PUT, TXN
+from twistedkv.pb.rpc_pb2 import PutRequest, TxnRequest
 
 STATUSES: Final = b"service-status/"
 MAX_REASON_LENGTH: Final = 1000  # The longest reason for a maintenance, in characters.
@@ -47,12 +58,14 @@ class State(StrEnum):
 
     Attributes:
         PASSING: all its checks pass.
-        FAILING: a check fails, or has not passed yet.
+        WARNING: a check of Consul's API has a warning, and none fails. Only DNS still lists the instance.
+        FAILING: a check fails or has not passed yet, or its node is down.
         MAINTENANCE: it was disabled with ``tkv service disable``.
         LEAVING: it is shutting down gracefully, and is draining its requests.
     """
 
     PASSING = "passing"
+    WARNING = "warning"
     FAILING = "failing"  # This is also the state until the checks have passed for the first time.
     MAINTENANCE = "maintenance"
     LEAVING = "leaving"  # The instance was stopped on purpose, and is finishing its requests.
@@ -67,12 +80,14 @@ class CheckResult:
         is_passing: whether the check passes.
         output: what the check has reported, such as the reason for its failure.
         since: when the check began to pass or to fail, by the clock of the instance's machine.
+        is_warning: whether a check that does not pass has only a warning.
     """
 
     name: str
     is_passing: bool
     output: str = ""
     since: datetime | None = field(default=None, compare=False)
+    is_warning: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,14 +97,29 @@ class HealthReport:
     instance: Instance
     checks: tuple[CheckResult, ...] = ()
     is_leaving: bool = False
+    is_retained: bool = False
+
+    @property
+    def identity(self) -> InstanceIdentity:
+        """The identity of the instance."""
+        return self.instance.identity
 
     def encoded(self) -> bytes:
-        """The value of :func:`report_key`."""
+        """The value of the report's key."""
         checks = [
             {"Name": check.name, "Passing": check.is_passing, "Output": check.output, "Since": time_text(check.since)}
+            | ({"Warning": True} if check.is_warning else {})
             for check in self.checks
         ]
-        return json.dumps(self.instance.fields() | {"Checks": checks, "Leaving": self.is_leaving}).encode()
+        own = {"LastChecks": checks} if self.is_retained else {"Checks": checks, "Leaving": self.is_leaving}
+        return json.dumps(self.instance.fields() | own).encode()
+
+    @classmethod
+    def parse(cls, service: str, value: bytes) -> HealthReport:
+        """Read the result of :meth:`encoded`. Raises ValueError, or one of ``WRONG_SHAPE``."""
+        fields = json_fields(value.decode("utf-8-sig"))
+        checks = tuple(map(_check_result, fields.get("checks") or fields.get("lastchecks") or ()))
+        return cls(Instance.from_fields(service, fields), checks, fields.get("leaving") is True, "lastchecks" in fields)
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,16 +130,30 @@ class Maintenance:
         service, address: the service and the address of the instance.
         reason: the reason that the operator has given.
         since: when the instance was disabled.
+        node, id: those of the instance; empty if all instances at the address are disabled.
     """
 
     service: str
     address: str
     reason: str = ""
     since: datetime | None = field(default=None, compare=False)
+    node: str = ""
+    id: str = ""
+
+    @property
+    def identity(self) -> InstanceIdentity:
+        """The identity of the instance, or of the whole address."""
+        return InstanceIdentity(self.service, self.address, self.node, self.id)
 
     def encoded(self) -> bytes:
-        """The value of :func:`maintenance_key`."""
-        return json.dumps({"Reason": self.reason, "Since": time_text(self.since)}).encode()
+        """The value of the maintenance key."""
+        owner = {"Consul": {"Node": self.node, "ID": self.id}} if self.node else {}
+        return json.dumps({**owner, "Reason": self.reason, "Since": time_text(self.since)}).encode()
+
+    @property
+    def owner_prefix(self) -> bytes:
+        """The start of the value, which names the node and the ID. A transaction can compare a value with it."""
+        return self.encoded().rpartition(b'"Reason": ')[0]
 
 
 Entry = Instance | HealthReport | Maintenance  # What a key below one of the two prefixes holds.
@@ -124,7 +168,9 @@ class Status:
         state: its state.
         checks: the latest :class:`CheckResult` of each check.
         maintenance: None unless the instance was disabled; otherwise its :class:`Maintenance`.
-        is_registered: False if only the maintenance record is left, for example while the machine is down.
+        is_registered: False if only the maintenance record is left, for example after its program has ended.
+        is_node_down: whether the agent that has registered the instance is unreachable. ``checks`` then has their
+            last results.
     """
 
     instance: Instance
@@ -132,6 +178,7 @@ class Status:
     checks: tuple[CheckResult, ...] = ()
     maintenance: Maintenance | None = None
     is_registered: bool = True
+    is_node_down: bool = False
 
     @property
     def since(self) -> datetime | None:
@@ -140,13 +187,15 @@ class Status:
             return self.maintenance.since
         if self.state is State.PASSING:
             return max(filter(None, [self.instance.since, *(check.since for check in self.checks)]), default=None)
-        if self.state is State.FAILING:
+        if self.state is not State.LEAVING and not self.is_node_down:
             return min((check.since for check in self.checks if check.since and not check.is_passing), default=None)
         return None
 
     @property
     def output(self) -> str:
-        """Why the instance gets no requests: the reason for its maintenance, or the output of its failing checks."""
+        """Why the instance gets no requests: its node, the reason for its maintenance, or its checks' output."""
+        if self.is_node_down:
+            return f"the node {self.instance.node} is down"
         if self.maintenance is not None:
             return self.maintenance.reason
         return "\n".join(f"{check.name}: {check.output}" for check in self.checks if not check.is_passing)
@@ -158,8 +207,14 @@ def report_key(instance: Instance) -> bytes:
 
 
 def maintenance_key(instance: Instance) -> bytes:
-    """The key of an instance's :class:`Maintenance`."""
+    """The key of the :class:`Maintenance` at an instance's address."""
     return report_key(instance) + f"/{_MAINTENANCE}".encode()
+
+
+def maintenance_keys(instance: Instance) -> tuple[bytes, ...]:
+    """The keys that can disable an instance: that of its address, and if it has a node, one of its own."""
+    own = STATUSES + instance.identity.path + f"/{_MAINTENANCE}".encode()
+    return (maintenance_key(instance), own) if instance.node else (own,)
 
 
 def time_text(time: datetime | None) -> str | None:
@@ -174,22 +229,18 @@ def parse_entry(key: bytes, value: bytes) -> Entry:
     try:
         match key.removeprefix(STATUSES).decode().split("/"):
             case [service, _] if is_service_name(service):
-                return _report(service, json_fields(value.decode("utf-8-sig")))
+                return HealthReport.parse(service, value)
             case [service, address, last] if is_service_name(service) and last == _MAINTENANCE:
-                return _maintenance(Instance(service, address), value)
+                return _maintenance(Instance(service, address.partition("+")[0]), value)
     except (ValueError, *WRONG_SHAPE):
         raise ValueError("it is not the status of an instance") from None
     raise ValueError("its name is not service-status/NAME/ADDRESS, with a NAME in lower case")
 
 
-def _report(service: str, fields: Mapping[str, Any]) -> HealthReport:
-    checks = tuple(map(_check_result, fields.get("checks") or ()))
-    return HealthReport(Instance.from_fields(service, fields), checks, fields.get("leaving") is True)
-
-
 def _check_result(fields: Mapping[str, Any]) -> CheckResult:
     name, output = _text(fields["Name"]), _text(fields.get("Output"))
-    return CheckResult(name, fields["Passing"] is True, output, time_of(fields.get("Since")))
+    is_passing, is_warning = fields["Passing"] is True, fields.get("Warning") is True
+    return CheckResult(name, is_passing, output, time_of(fields.get("Since")), is_warning and not is_passing)
 
 
 def _text(value: object) -> str:
@@ -200,10 +251,12 @@ def _text(value: object) -> str:
 def _maintenance(instance: Instance, value: bytes) -> Maintenance:
     """Parse a maintenance key. An operator may put it by hand, so a value that is not our JSON is the reason."""
     reason, since = value.decode("utf-8-sig", errors="replace").strip(), None
+    node = service_id = ""
     with suppress(ValueError, *WRONG_SHAPE):
         fields = json_fields(reason)
         reason, since = _text(fields.get("reason")), time_of(fields.get("since"))
-    return Maintenance(instance.service, instance.address, reason, since)
+        node, service_id = node_and_id(fields.get("consul") or {})
+    return Maintenance(instance.service, instance.address, reason, since, node, service_id)
 
 
 def entries_in(pairs: Iterable[tuple[bytes, bytes]], on_malformed: OnMalformed = log_malformed) -> dict[bytes, Entry]:
@@ -224,34 +277,41 @@ def statuses_of(entries: Mapping[bytes, Entry]) -> list[Status]:
     whose two watches are not at the same revision still agrees with readers that know only ``services/``.
     """
     instances = {key: entry for key, entry in entries.items() if isinstance(entry, Instance)}
-    listed = {_identity(instances[key]): instances[key] for key in counted_keys(instances)}
-    reports = {_identity(entry.instance): entry for entry in entries.values() if isinstance(entry, HealthReport)}
-    disabled = {_identity(entry): entry for entry in entries.values() if isinstance(entry, Maintenance)}
+    listed = {instances[key].identity: instances[key] for key in counted_keys(instances)}
+    # An instance can have several reports, such as the one that it is leaving for another key. The last one counts.
+    found = [entry for entry in entries.values() if isinstance(entry, HealthReport)]
+    found.sort(key=lambda report: (not report.is_retained, not report.is_leaving))
+    reports = {report.identity: report for report in found}
+    disabled = {entry.identity: entry for entry in entries.values() if isinstance(entry, Maintenance)}
+    registered = listed.keys() | reports.keys()
+    unregistered = disabled.keys() - {identity.without_node for identity in registered}
     return [
-        _status(identity, listed.get(identity), reports.get(identity), disabled.get(identity))
-        for identity in sorted(listed.keys() | reports.keys() | disabled.keys())
+        _status(each, listed.get(each), reports.get(each), disabled.get(each.without_node) or disabled.get(each))
+        for each in sorted(registered | unregistered)
     ]
 
 
-def _identity(entry: Instance | Maintenance) -> tuple[str, str]:
-    return entry.service, entry.address
-
-
 def _status(
-    identity: tuple[str, str],
+    identity: InstanceIdentity,
     listed: Instance | None,
     report: HealthReport | None,
     maintenance: Maintenance | None,
 ) -> Status:
     registered = listed or (report.instance if report else None)
+    checks = report.checks if report else ()
+    is_node_down = listed is None and report is not None and report.is_retained
     if maintenance is not None:
         state = State.MAINTENANCE
     elif listed is not None:
         state = State.PASSING
+    elif report is not None and report.is_leaving:
+        state = State.LEAVING
     else:
-        state = State.LEAVING if report and report.is_leaving else State.FAILING
-    checks = report.checks if report else ()
-    return Status(registered or Instance(*identity), state, checks, maintenance, registered is not None)
+        has_only_warnings = {check.is_warning for check in checks if not check.is_passing} == {True}
+        state = State.WARNING if has_only_warnings and not is_node_down else State.FAILING
+    owner = {"Node": identity.node, "ID": identity.id} if identity.node else None
+    instance = registered or Instance(identity.service, identity.address, consul=owner)
+    return Status(instance, state, checks, maintenance, registered is not None, is_node_down)
 
 
 def passing(statuses: Iterable[Status]) -> list[Instance]:
@@ -287,16 +347,16 @@ async def read_statuses(channel: Channel, service: str = "", tag: str = "") -> l
 
 
 async def begin_maintenance(channel: Channel, status: Status, reason: str) -> None:
-    """Disable an instance. If it is already disabled, keep the start time, and the old reason unless one is given."""
+    """Disable all instances at an address. Keep an earlier start time, and its reason unless one is given."""
     instance = status.instance
     before = status.maintenance or Maintenance(instance.service, instance.address, since=datetime.now(UTC))
-    maintenance = replace(before, reason=reason or before.reason)
+    maintenance = replace(before, reason=reason or before.reason, node="", id="")
     await channel.unary(PUT, PutRequest(key=maintenance_key(instance), value=maintenance.encoded()))
 
 
 async def end_maintenance(channel: Channel, instance: Instance) -> None:
-    """Enable an instance, if it is disabled."""
-    await channel.unary(DELETE_RANGE, DeleteRangeRequest(key=maintenance_key(instance)))
+    """Enable an instance and its address, if they are disabled."""
+    await channel.unary(TXN, TxnRequest(success=[Key(key).delete() for key in maintenance_keys(instance)]))
 
 
 async def _pairs_of(reader: RangeReader) -> list[tuple[bytes, bytes]]:

@@ -12,13 +12,12 @@ from twistedkv.client.discovery.instances import SERVICES, Instance, counted_key
 from twistedkv.client.discovery.statuses import (
     MAX_REASON_LENGTH,
     STATUSES,
+    HealthReport,
     Status,
     begin_maintenance,
     end_maintenance,
     entries_in,
-    maintenance_key,
     read_statuses,
-    report_key,
     statuses_of,
 )
 from twistedkv.client.kv.rangereader import RangeReader
@@ -32,7 +31,7 @@ from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, PermissionDeniedError, RPCError
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 
-MAX_KEYS: Final = 2000  # At most this many keys are read below each of the two prefixes.
+MAX_KEYS: Final = 2000  # At most this many keys are read below `services/`, and twice as many with statuses.
 _CHANGES: Final = 20
 
 
@@ -74,8 +73,8 @@ async def read_services(session: ConsoleSession, parameters: Mapping[str, Any]) 
     """The ``instances`` that the user may read, the keys that are ``malformed``, and whether there are ``more``."""
     channel = session.channel
     ranges = await _readable(session, SERVICES)
-    listed = await _read(channel, ranges)
-    reported = await _read(channel, await _readable(session, STATUSES), listed.revision)
+    listed = await _read(channel, ranges, MAX_KEYS)
+    reported = await _read(channel, await _readable(session, STATUSES), 2 * MAX_KEYS, listed.revision)
     pairs = listed.pairs | reported.pairs
     malformed: list[dict[str, str]] = []
     entries = entries_in(
@@ -83,18 +82,17 @@ async def read_services(session: ConsoleSession, parameters: Mapping[str, Any]) 
         lambda key, error: malformed.append({"name": base64_of(key), "reason": str(error)}),
     )
     by_key = {key: entry for key, entry in entries.items() if isinstance(entry, Instance)}
-    listing = {(by_key[key].service, by_key[key].address): key for key in counted_keys(by_key)}
+    # Each instance is shown with its key, or else with its report, its retained report, or its maintenance.
+    ranked = sorted(entries, key=lambda key: (isinstance(entries[key], HealthReport), key))
+    keys = {entries[key].identity: key for key in (*ranked, *counted_keys(by_key))}
     shown: dict[bytes, Status] = {}
     for status in statuses_of(entries):
-        instance = status.instance
-        key = listing.get((instance.service, instance.address))
-        if key is not None:
-            shown[key] = status
+        key = keys[status.instance.identity]
         # If its key was not read, the instance only seems to be unhealthy.
-        elif listed.covers(SERVICES + report_key(instance).removeprefix(STATUSES)):
-            key = report_key(instance) if status.is_registered else maintenance_key(instance)
-            if key in pairs:  # A key that was written by hand may spell the address in another way.
-                shown[key] = status
+        # Nor is it known that a node is down unless the report was read.
+        path = status.instance.identity.path
+        if key in by_key or (listed.covers(SERVICES + path) and reported.covers(STATUSES + path)):
+            shown[key] = status
     times = await known_times(
         channel, {pairs[key].create_revision for key, status in shown.items() if not status.instance.since}
     )
@@ -108,26 +106,28 @@ async def read_services(session: ConsoleSession, parameters: Mapping[str, Any]) 
 
 
 async def disable_instance(session: ConsoleSession, parameters: Mapping[str, Any]) -> None:
-    """Begin the maintenance of the instance of a ``service`` at an ``address``, with an optional ``reason``."""
+    """Begin the maintenance of the instances of a ``service`` at an ``address``, with an optional ``reason``."""
     session.check_may_change()
     reason = parameter_of(parameters, "reason", str, "")
     if len(reason) > MAX_REASON_LENGTH:
         raise RPCError(Code.INVALID_ARGUMENT, f"the reason can have at most {MAX_REASON_LENGTH} characters")
-    await begin_maintenance(session.channel, await _find_status(session, parameters), reason)
+    await begin_maintenance(session.channel, (await _find_statuses(session, parameters))[0], reason)
 
 
 async def enable_instance(session: ConsoleSession, parameters: Mapping[str, Any]) -> None:
-    """End the maintenance of the instance of a ``service`` at an ``address``."""
+    """End the maintenance of the instances of a ``service`` at an ``address``."""
     session.check_may_change()
-    await end_maintenance(session.channel, (await _find_status(session, parameters)).instance)
+    for status in await _find_statuses(session, parameters):
+        await end_maintenance(session.channel, status.instance)
 
 
-async def _find_status(session: ConsoleSession, parameters: Mapping[str, Any]) -> Status:
+async def _find_statuses(session: ConsoleSession, parameters: Mapping[str, Any]) -> list[Status]:
     service, address = (parameter_of(parameters, name, str) for name in ("service", "address"))
-    for status in await read_statuses(session.channel, service) if is_service_name(service) else ():
-        if status.instance.address == address:
-            return status
-    raise RPCError(Code.NOT_FOUND, "this instance is no longer registered")
+    statuses = await read_statuses(session.channel, service) if is_service_name(service) else []
+    found = [status for status in statuses if status.instance.address == address]
+    if not found:
+        raise RPCError(Code.NOT_FOUND, "this instance is no longer registered")
+    return found
 
 
 async def read_service_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
@@ -176,7 +176,7 @@ async def _readable(session: ConsoleSession, prefix: bytes) -> list[KeyRange]:
         return []
 
 
-async def _read(channel: Channel, ranges: Sequence[tuple[bytes, bytes]], revision: int = 0) -> _Read:
+async def _read(channel: Channel, ranges: Sequence[tuple[bytes, bytes]], limit: int, revision: int = 0) -> _Read:
     found = _Read(ranges, revision)
     for start, end in sorted(part for bounds in ranges for part in split_into_prefixes(*bounds)):
         reader = RangeReader(channel, start, found.revision, is_prefix=bool(end))
@@ -184,7 +184,7 @@ async def _read(channel: Channel, ranges: Sequence[tuple[bytes, bytes]], revisio
             async for page in pages:
                 found.revision = reader.revision
                 for pair in page:
-                    if len(found.pairs) == MAX_KEYS:
+                    if len(found.pairs) == limit:
                         found.first_unread = pair.key
                         return found
                     found.pairs[pair.key] = pair
@@ -198,6 +198,9 @@ def _describe_status(status: Status) -> dict[str, object]:
         "stateTime": status.since.timestamp() if status.since else 0,
         "output": status.output,
         "isRegistered": status.is_registered,
+        "node": status.instance.node,
+        "id": status.instance.id,
+        "isNodeDown": status.is_node_down,
         "meta": status.instance.meta,
         "weight": status.instance.weight,
     }

@@ -20,9 +20,11 @@ from tests.support.logs import logged_warnings
 from twistedkv.agent.dns import answers, hosts
 from twistedkv.agent.dns.responder import DNSResponder, TCPResponder
 from twistedkv.agent.dns.wire import Address
+from twistedkv.agent.nodes import Node
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.hostcache import FRESH_S
 from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import CheckResult, HealthReport
 
 WEB = "web.service.internal"
 DB = "db.service.internal"
@@ -66,7 +68,9 @@ class DNSCase(ServedCatalogCase):
         self.said = self.enterContext(redirect_stderr(StringIO()))
 
     def responder_for(self, catalog: Catalog) -> DNSResponder:
-        return DNSResponder(catalog, "service.internal", self.cluster.reactor, self.look_up)
+        return DNSResponder(
+            catalog, "service.internal", self.cluster.reactor, self.look_up, "east", Node("n1", "10.0.0.9")
+        )
 
     def look_up(self, name: str) -> Deferred[Sequence[Address]]:
         self.looked_up.append(name)
@@ -427,3 +431,53 @@ class HostNameTests(DNSCase):
         for name, kind in ((DB, dns.A), ("other.service.internal", dns.A), (DB, dns.AAAA)):
             self.assertEqual(len(self.addresses(name, kind)), 2)
         self.assertEqual(self.looked_up, ["a.example", "b.example", "a.example"])
+
+
+class ConsulTests(DNSCase):
+    """The names and the instances of Consul's agents."""
+
+    def on_node(self, node: str, service_id: str, *tags: str, **details: Any) -> Instance:
+        consul = {"Name": "db", "Node": node, "NodeAddress": "10.0.1.1", "ID": service_id, **details}
+        return Instance("db", "10.0.0.7:5432", tags, weight=9, consul=consul)
+
+    def test_datacenter(self) -> None:
+        """Only the agent's own datacenter is served, and the targets of SRV records stay in the domain of the query."""
+        self.assertEqual(self.addresses("v2.web.service.EAST.internal"), ["10.0.0.5"])
+        self.assertEqual(
+            self.addresses("_web._v2.service.east.internal", dns.SRV), ["10-0-0-5.web.service.east.internal"]
+        )
+        self.assertEqual(self.addresses("10-0-0-5.web.service.east.internal"), ["10.0.0.5"])
+        response = self.ask("db.service.east.internal")
+        self.assertEqual((response.rCode, str(response.authority[0].name)), (dns.ENAME, "service.east.internal"))
+        self.assertEqual(self.ask("web.service.west.internal").rCode, dns.EREFUSED)
+
+    def test_nodes(self) -> None:
+        """A node has its agent's address, also while it is down, and its name can have dots."""
+        name = "n2.lan.node.internal"
+        self.assertEqual((self.ask(name).rCode, self.addresses("n1.node.east.internal")), (dns.ENAME, ["10.0.0.9"]))
+        self.put("service-status/db/+n2", HealthReport(self.on_node("n2.lan", "a"), is_retained=True).encoded())
+        self.cluster.advance(2)
+        self.assertEqual((self.addresses(name), self.ask("lan.node.internal").rCode), (["10.0.1.1"], dns.OK))
+        self.assertEqual(self.ask(DB).rCode, dns.ENAME)
+
+    def test_host_below_the_domain_of_nodes(self) -> None:
+        """A host name that is no node is looked up as before."""
+        self.known["db.node.internal"] = ["10.0.2.2"]
+        self.add(Instance("db", "db.node.internal:1"), Instance("db", "n1.node.internal:1"))
+        self.assertEqual(self.addresses(DB), ["10.0.0.9", "10.0.2.2"])
+
+    def test_shared_address(self) -> None:
+        """An address is listed once, and has the tags of all its instances, whatever text those are."""
+        for instance in (self.on_node("n1", "a", "x"), self.on_node("n2", "a", "x", "y", "first\nsecond")):
+            self.put(f"services/db/{instance.node}", instance.encoded())
+        for name in (DB, f"x.{DB}", f"y.{DB}", f"first\nsecond.{DB}"):
+            self.assertEqual(self.addresses(name, dns.SRV), [f"10-0-0-7.{DB}"])
+
+    def test_warning(self) -> None:
+        """An instance with a warning stays, with its weight for warnings, unless another check fails."""
+        instance, warning = self.on_node("n1", "a", Weights={"Warning": 2}), CheckResult("a", False, is_warning=True)
+        self.put("service-status/db/a", HealthReport(instance, (warning,)).encoded())
+        self.assertEqual([each.payload.weight for each in self.ask(DB, dns.SRV).answers], [2])
+        self.assertEqual(self.addresses(f"10-0-0-7.{DB}"), ["10.0.0.7"])
+        self.put("service-status/db/a", HealthReport(instance, (warning, CheckResult("b", False))).encoded())
+        self.assertEqual(self.ask(DB).rCode, dns.ENAME)

@@ -6,7 +6,7 @@ from twisted.internet.error import ConnectionDone
 from twisted.internet.testing import StringTransport
 from twisted.python.failure import Failure
 
-from tests.support.discovery.memoryagent import AgentCase
+from tests.support.discovery.memoryagent import NODE, AgentCase
 from tests.support.discovery.statuses import gone, registered
 from twistedkv.agent.http.consul.answers import ListCache, ListFilter, ListKey, ListKind
 from twistedkv.client.discovery import catalog as catalog_module
@@ -14,6 +14,7 @@ from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import CheckResult, HealthReport, report_key
 from twistedkv.pb.rpc_pb2 import TxnRequest
+from twistedkv.scheduling.slices import at_once
 
 A = Instance("web", "10.0.0.1:80", ["v2", "Blue"], meta={"zone": "a"})
 B = Instance("web", "10.0.0.2:80", ["v2"], weight=5)
@@ -48,7 +49,7 @@ class ListTests(ConsulCase):
         self.assertEqual(len({each["ID"] for each in entries}), 5)
         self.assertIn(("10.0.0.1", 0), [(each["ServiceAddress"], each["ServicePort"]) for each in entries])
         checks = [(each["Node"], each["CheckID"]) for each in self.get("health/state/any").json]
-        self.assertEqual((len(checks), len(set(checks))), (5 + 3 + 10, 5 + 3 + 10))
+        self.assertEqual((len(checks), len(set(checks))), (1 + 5 + 3 + 10,) * 2)
         self.serve(self.catalog)
         again = self.get("catalog/service/db").json[0]
         self.assertEqual((again["ID"], again["ServiceID"]), (entries[-1]["ID"], entries[-1]["ServiceID"]))
@@ -66,7 +67,8 @@ class ListTests(ConsulCase):
         self.assertEqual(self.checks(B.host), [("critical", "new disk"), ("passing", "200")])
         self.assertEqual(self.hosts(f"{WEB}?passing"), [])
         self.change(registered(A, WELL, is_leaving=True), gone(B))
-        self.assertEqual([self.get(each).json for each in LISTS], [{}, [], [], [], []])
+        own = self.get(f"health/node/{NODE.name}").json
+        self.assertEqual([self.get(each).json for each in LISTS], [{}, [], [], own, []])
 
     def test_checks_agree_with_the_state(self) -> None:
         """Each instance has a check, and a report that lags behind services/ does not decide its health."""
@@ -106,7 +108,7 @@ class ListTests(ConsulCase):
 
     def test_other_requests(self) -> None:
         """None gets a 404, which means "no such key"."""
-        for target in ("kv/a?recurse", "catalog/nodes", "health/connect/web", "status", "", "%ff"):
+        for target in ("kv/a?recurse", "catalog/register", "health/connect/web", "status", "", "%ff"):
             self.assertEqual([self.get(target, method=each).status for each in ("GET", "PUT")], [501, 501], target)
         self.assertEqual([self.get(each, method="PUT").status for each in (WEB, "agent/self")], [405, 405])
         self.assertEqual([self.get(each).status for each in ("health/service/", "health/state/sick")], [400, 400])
@@ -167,13 +169,13 @@ class ListTests(ConsulCase):
     def test_encoded_once(self) -> None:
         """Clients share a body, and a change encodes only its own instance again."""
         lists, web, selection = (
-            ListCache(self.catalog, "dc1"),
+            ListCache(self.catalog, "dc1", NODE),
             ListKey(ListKind.HEALTH, "web"),
             ListFilter(only_passing=True),
         )
         before = lists.get(web)
         self.change(registered(DB))
-        self.assertIs(lists.get(web).body(selection), before.body(selection))
+        self.assertIs(at_once(lists.get(web).body(selection)), at_once(before.body(selection)))
         self.change(registered(A, SICK))
         self.assertEqual([a is b for a, b in zip(lists.get(web).elements, before.elements, strict=True)], [False, True])
 
@@ -193,18 +195,19 @@ class BlockingTests(ConsulCase):
                 self.assertEqual(self.get(each).index, before[each], each)
         return woken
 
-    def test_only_changes_of_the_list_count(self) -> None:
-        """A blocking query ends only when its own list changes.
+    def test_changes_that_count(self) -> None:
+        """As in Consul, each instance counts for the list of services, and any change for the lists of checks.
 
-        That also holds while a service has no instances, and when it goes and comes back.
+        The lists of a service ignore other services, also while it has no instances.
         """
-        services, catalog, health, anything, critical = LISTS
-        self.assertEqual(self.woken_by(registered(DB)), [services, anything])
-        self.assertEqual(self.woken_by(registered(A, SICK)), [health, anything, critical])
-        self.assertEqual(self.woken_by(gone(B)), [catalog, health, anything])
+        services, catalog, health, *checks = LISTS
+        self.assertEqual(self.woken_by(registered(DB)), [services, *checks])
+        self.assertEqual(self.woken_by(registered(A, SICK)), [catalog, health, *checks])
+        self.assertEqual(self.woken_by(registered(A, SICK)), [])
+        self.assertEqual(self.woken_by(gone(B)), list(LISTS))
         self.assertEqual(self.woken_by(gone(A)), list(LISTS))
-        self.assertEqual(self.woken_by(gone(DB)), [services, anything])
-        self.assertEqual(self.woken_by(registered(A)), [services, catalog, health, anything])
+        self.assertEqual(self.woken_by(registered(DB, SICK)), checks)
+        self.assertEqual(self.woken_by(registered(A)), list(LISTS))
         self.cluster.advance(330)
 
     def test_forgotten_services(self) -> None:

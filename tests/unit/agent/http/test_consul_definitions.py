@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.agent.http.consul.definitions import MAX_CHECKS, MAX_DEFINITION_BYTES, ServiceDefinition
 from twistedkv.agent.http.consul.details import ServiceDetails
 from twistedkv.agent.http.consul.jsonobject import JSONObject
+from twistedkv.agent.nodes import Node
 from twistedkv.client.discovery.checks import Check
 from twistedkv.client.discovery.instances import Instance
 
@@ -22,7 +23,9 @@ ANY_JSON = st.recursive(
 
 
 def parsed(**fields):
-    return ServiceDefinition.parse(JSONObject.parse(json.dumps({"Name": "web"} | fields).encode()), "10.0.0.9")
+    return ServiceDefinition.parse(
+        JSONObject.parse(json.dumps({"Name": "web"} | fields).encode()), Node("n1", "10.0.0.9")
+    )
 
 
 class DefinitionTests(SynchronousTestCase):
@@ -104,7 +107,9 @@ class DefinitionTests(SynchronousTestCase):
             definition = parsed(**service, Check={"HTTP": "http://a", "Interval": "1s"} | check)
         except ValueError:
             return
-        self.assertEqual(ServiceDefinition.parse(JSONObject.parse(definition.encoded()), "10.0.0.9"), definition)
+        self.assertEqual(
+            ServiceDefinition.parse(JSONObject.parse(definition.encoded()), Node("n1", "10.0.0.9")), definition
+        )
 
     def test_malformed_details_of_another_program_are_ignored(self):
         plain = Instance("web", "10.0.0.1:80")

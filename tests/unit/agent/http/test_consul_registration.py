@@ -7,69 +7,16 @@ from twisted.internet.error import ConnectionDone
 from twisted.internet.testing import StringTransport
 from twisted.python.failure import Failure
 
-from tests.support.discovery.memoryagent import AgentCase
-from twistedkv.agent.http.consul import checks, pending, registry, resource
-from twistedkv.agent.http.consul.registry import LEASE_TTL_S, AgentRegistry
+from tests.support.discovery.memoryagent import NODE
+from tests.support.discovery.registeringagent import PASSING, TTL, WEB, RegistrationCase
+from twistedkv.agent.http.consul import pending, registry
+from twistedkv.agent.http.consul.nodekeys import LEASE_TTL_S
+from twistedkv.agent.http.consul.registry import AgentRegistry
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES
-from twistedkv.pb.keys import prefix_range
-from twistedkv.pb.methods import RANGE, TXN
-from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.pb.methods import TXN
 from twistedkv.protocols.rpc import ServerMethod
 
-WEB = {"ID": "a", "Name": "web", "Port": 80}
-TTL = {"TTL": "30s"}
-PASSING = TTL | {"Status": "passing"}
 STORED = "consul/agents/n1/services/"
-
-
-class RegistrationCase(AgentCase):
-    def setUp(self):
-        super().setUp()
-        self.said = []
-        for module in (checks, pending, registry, resource):
-            self.patch(module, "say", self.said.append)
-        self.start()
-
-    def tearDown(self):
-        self.stop()
-        super().tearDown()
-
-    def start(self, token=""):
-        self.registry = AgentRegistry(self.channel(), self.catalog, "n1", "10.0.0.9")
-        self.serve(self.catalog, registry=self.registry, token=token)
-        self.run_now(self.registry.__aenter__())
-        self.cluster.advance(0.1)
-
-    def stop(self):
-        self.run_now(self.registry.__aexit__())
-
-    def begin_put(self, target, body=None, **options):
-        return self.send(f"agent/{target}", "PUT", body=b"" if body is None else json.dumps(body).encode(), **options)
-
-    def status_of(self, target, body=None, **options):
-        transport = self.begin_put(target, body, **options)
-        for _ in range(100):
-            self.cluster.pump()
-            if transport.value():
-                break
-            self.cluster.advance(0.1)
-        return self.received(transport).status
-
-    def tell(self, target, body=None):
-        self.assertEqual(self.status_of(target, body), 200)
-
-    def register(self, query="", **fields):
-        self.tell(f"service/register{query}", WEB | fields)
-
-    def ids(self, query="?passing"):
-        return [each["Service"]["ID"] for each in self.get(f"health/service/web{query}").json]
-
-    def statuses(self):
-        return {check_id: check["Status"] for check_id, check in self.get("agent/checks").json.items()}
-
-    def keys(self, prefix):
-        key, end = prefix_range(prefix)
-        return {pair.key.decode(): pair for pair in self.call(RANGE, RangeRequest(key=key, range_end=end)).kvs}
 
 
 class ServiceTests(RegistrationCase):
@@ -85,19 +32,13 @@ class ServiceTests(RegistrationCase):
         self.assertEqual(self.get("catalog/services").json, {"Web": ["v2"]})
 
     def test_deregistration_leaves_no_key(self):
+        before = self.keys("")
         self.register(ID="a/b", Check=PASSING)
         self.tell("service/maintenance/a/b?enable=true")
         self.tell("service/deregister/a%2Fb")
         self.assertEqual((self.ids(""), self.get("agent/services").json, self.statuses()), ([], {}, {}))
         self.cluster.advance(1)
-        self.assertEqual(self.keys(""), {})
-
-    def test_new_id_replaces_the_service_at_its_address(self):
-        self.register(Check=PASSING)
-        self.register(ID="b", Check=TTL)
-        self.assertEqual((self.ids(), self.ids("")), ([], ["b"]))
-        self.tell("service/deregister/a")
-        self.assertEqual((self.ids(""), list(self.keys(STORED))), (["b"], [f"{STORED}b"]))
+        self.assertEqual(self.keys(""), before)
 
     def test_service_moves_to_a_new_address(self):
         self.register(Check=PASSING)
@@ -106,6 +47,7 @@ class ServiceTests(RegistrationCase):
 
     def test_same_registration_writes_nothing(self):
         self.register(Check=PASSING)
+        self.tell("check/pass/service:a?note=well")
         before = self.keys("")
         self.register(Check=TTL)
         self.tell("check/pass/service:a?note=fine")
@@ -147,13 +89,12 @@ class ServiceTests(RegistrationCase):
         self.assertEqual([self.get(f"agent/service/{each}").status for each in ("unknown", "deregister/a")], [404, 405])
         self.assertEqual(list(self.get("agent/services").json), ["a"])
 
-    def test_limit_allows_changes_and_replacements(self):
+    def test_limit_allows_changes(self):
         self.patch(registry, "MAX_SERVICES", 1)
         self.register()
         self.assertEqual(self.status_of("service/register", WEB | {"ID": "b", "Port": 81}), 400)
         self.register(Port=81)
-        self.register(ID="b", Port=81)
-        self.assertEqual(self.ids(), ["b"])
+        self.assertEqual(self.ids(), ["a"])
 
     def test_registration_goes_on_if_its_client_disconnects(self):
         self.begin_put("service/register", WEB)
@@ -186,7 +127,7 @@ class ConcurrencyTests(RegistrationCase):
             statuses = [self.status_of(*change) for change in changes]
             self.cluster.advance(3)
         stored = {key: pair.value for key, pair in self.keys(STORED).items()}
-        found = statuses, self.get("agent/services").json, self.statuses(), stored, list(self.keys("service"))
+        found = statuses, self.get("agent/services").json, self.statuses(), stored, self.ids(), self.ids("")
         for service in "abcd":
             self.tell(f"service/deregister/{service}")
         return found
@@ -215,12 +156,35 @@ class HealthTests(RegistrationCase):
         self.cluster.advance(2)
         self.assertEqual((self.ids(), self.statuses()), ([], {"service:a": "critical"}))
 
-    def test_warning_gets_no_requests(self):
+    def test_warning_is_neither_passing_nor_critical(self):
         self.register(Check=PASSING)
         self.tell("check/update/service:a", {"Status": "warning", "Output": "slow"})
-        self.assertEqual((self.ids(), self.statuses()), ([], {"service:a": "warning"}))
-        (check,) = self.get("health/checks/web").json
-        self.assertEqual((check["Status"], check["Output"], check["Type"]), ("critical", "slow", "ttl"))
+        self.assertEqual((self.ids(), self.statuses(), self.keys("services/")), ([], {"service:a": "warning"}, {}))
+        (check,) = self.get("health/state/warning").json
+        self.assertEqual((check["Status"], check["Output"], check["Type"]), ("warning", "slow", "ttl"))
+        self.assertEqual(
+            (self.catalog.statuses("web")[0].state, self.get("health/state/critical").json), ("warning", [])
+        )
+        self.tell("check/fail/service:a")
+        self.assertEqual(
+            (self.catalog.statuses("web")[0].state, self.get("health/state/warning").json), ("failing", [])
+        )
+
+    def test_health_of_a_local_service_is_the_http_status(self):
+        self.register(ID="a/b", Check=PASSING)
+        self.register(ID="c")
+        for target, status, reason in (
+            ("check/pass/service:a/b", 200, "passing"),
+            ("check/warn/service:a/b", 429, "warning"),
+            ("check/fail/service:a/b", 503, "critical"),
+            ("service/maintenance/a/b?enable=true", 503, "maintenance"),
+        ):
+            self.tell(target)
+            for selection in ("id/a/b", "name/web"):
+                response = self.get(f"agent/health/service/{selection}?format=text")
+                self.assertEqual((response.status, response.body), (status, reason.encode()))
+        self.assertEqual(self.get("agent/health/service/id/c").json["AggregatedStatus"], "passing")
+        self.assertEqual([self.get(f"agent/health/service/{each}/none").status for each in ("id", "name")], [404, 404])
 
     def test_only_a_lasting_critical_check_deregisters_its_service(self):
         check = {"TTL": "1h", "DeregisterCriticalServiceAfter": "1s"}  # The minimum is one minute.
@@ -233,7 +197,7 @@ class HealthTests(RegistrationCase):
         self.tell("check/pass/service:flapping")
         self.tell("check/fail/service:flapping")
         self.cluster.advance(20)
-        self.assertEqual(self.ids(""), ["warning", "flapping", "kept"])
+        self.assertEqual(self.ids(""), ["flapping", "kept", "warning"])
 
     def test_same_registration_restarts_the_ttl_and_the_time_until_deregistration(self):
         for _ in range(4):
@@ -244,7 +208,7 @@ class HealthTests(RegistrationCase):
 
     def test_second_agent_with_the_same_node_keeps_the_definition_of_a_live_service(self):
         self.register(Check=PASSING | {"DeregisterCriticalServiceAfter": "1m"})
-        second = AgentRegistry(self.channel(), self.catalog, "n1", "10.0.0.9")
+        second = AgentRegistry(self.channel(), self.catalog, NODE)
         self.run_now(second.__aenter__())
         for _ in range(5):
             self.cluster.advance(25)
@@ -285,17 +249,46 @@ class RestartTests(RegistrationCase):
         self.cluster.advance(30)
         self.assertEqual(self.ids(), [])
 
-    def test_after_a_late_restart_a_check_has_to_pass_again(self):
-        self.register(Check={"TTL": "5m", "Status": "passing", "DeregisterCriticalServiceAfter": "1m"})
-        self.register(ID="b", Port=81)
+    def test_ttl_check_keeps_its_state_and_its_deadline(self):
+        self.register(Check={"TTL": "5m"})
+        self.register(ID="b", Port=81, Check={"TTL": "5m"})
+        self.tell("check/pass/service:a")
+        self.cluster.advance(100)
+        self.tell("check/pass/service:a")
+        self.tell("check/warn/service:b?note=slow")
+        for end in (self.stop, self.kill):
+            end()
+            self.cluster.advance(100)
+            self.start()
+        self.cluster.advance(95)
+        self.assertEqual((self.ids(), self.statuses()), (["a"], {"service:a": "passing", "service:b": "warning"}))
+        self.assertEqual(self.get("agent/checks").json["service:b"]["Output"], "slow")
+        self.cluster.advance(10)
+        self.assertEqual((self.ids(), set(self.statuses().values())), ([], {"critical"}))
+
+    def test_ttl_that_ends_during_a_restart_is_critical(self):
+        self.register(Check={"TTL": "3s", "Status": "passing"})
+        self.kill()
+        self.cluster.advance(5)
+        self.assertEqual(self.ids(), ["a"])
+        self.start()
+        self.assertEqual((self.ids(), self.statuses()), ([], {"service:a": "critical"}))
+
+    def test_failure_of_a_ttl_check_outlasts_a_restart(self):
+        self.register(Check=PASSING)
+        self.tell("check/fail/service:a")
+        self.kill()
+        self.start()
+        self.assertEqual(self.statuses(), {"service:a": "critical"})
+
+    def test_after_a_late_restart_a_ttl_has_time_for_its_next_heartbeat(self):
+        self.register(Check={"TTL": "5m", "DeregisterCriticalServiceAfter": "1m"})
         self.stop()
         self.cluster.advance(2 * LEASE_TTL_S)
-        self.assertEqual(self.ids(""), [])
         self.start()
         self.cluster.advance(90)
-        self.assertEqual(self.ids(), ["b"])
         self.tell("check/pass/service:a")
-        self.assertEqual(self.ids(), ["a", "b"])
+        self.assertEqual(self.ids(), ["a"])
 
     def test_stored_commands_and_malformed_keys_are_skipped(self):
         self.register()
@@ -308,15 +301,15 @@ class RestartTests(RegistrationCase):
         self.assertEqual((list(self.get("agent/services").json), len(self.said)), (["a"], 3))
 
     def test_no_service_is_unknown_before_the_definitions_are_read(self):
-        self.serve(self.catalog, registry=AgentRegistry(self.channel(), self.catalog, "n1", "10.0.0.9"))
+        self.serve(self.catalog, registry=AgentRegistry(self.channel(), self.catalog, NODE))
         self.assertEqual(self.status_of("check/pass/a"), 503)
 
     def test_request_waits_for_an_agent_that_is_starting(self):
         self.stop()
-        self.registry = AgentRegistry(self.channel(), self.catalog, "n1", "10.0.0.9")
+        self.registry = AgentRegistry(self.channel(), self.catalog, NODE)
         self.serve(self.catalog, registry=self.registry)
         waiting = self.begin_put("service/register", WEB)
-        self.run_now(self.registry.__aenter__())
+        self.running.append(self.run_now(self.registry.__aenter__()))
         self.cluster.advance(1)
         self.assertEqual((self.received(waiting).status, self.ids()), (200, ["a"]))
 
@@ -326,7 +319,7 @@ class RestartTests(RegistrationCase):
         self.start()
         self.tell("service/deregister/a")
         self.cluster.advance(0.5)
-        self.assertEqual(self.keys(""), {})
+        self.assertEqual(self.keys("service") | self.keys("consul/agents/"), {})
 
 
 class OutageTests(RegistrationCase):
@@ -349,6 +342,17 @@ class OutageTests(RegistrationCase):
         self.assertEqual((self.ids(), self.ids("")), (["b"], ["b", "c"]))
         stored = {key: json.loads(pair.value)["Port"] for key, pair in self.keys(STORED).items()}
         self.assertEqual(stored, {f"{STORED}b": 82, f"{STORED}c": 83})
+
+    def test_heartbeat_during_an_outage_is_stored_afterwards(self):
+        self.register(Check={"TTL": "5m"})
+        self.cluster.stop(1)
+        self.cluster.advance(5)
+        self.tell("check/pass/service:a")
+        self.recover()
+        self.kill()
+        self.cluster.advance(60)
+        self.start()
+        self.assertEqual(self.ids(), ["a"])
 
     def test_changes_during_an_outage_are_stored_concurrently(self):
         """After the first one, all others are sent before any of them is answered."""
@@ -393,7 +397,7 @@ class AccessTests(RegistrationCase):
         for origin in ("http://localhost:8500", "null"):
             self.assertEqual(self.status_of("service/register", WEB, field=f"Origin: {origin}"), 403)
         response = self.received(self.send("agent/service/register", "POST", body=json.dumps(WEB).encode()))
-        self.assertEqual((response.status, self.keys("")), (405, {}))
+        self.assertEqual((response.status, self.keys("service")), (405, {}))
 
     def test_token_guards_the_agent_routes_but_not_the_catalog(self):
         self.serve(self.catalog, registry=self.registry, token="s+1")

@@ -278,3 +278,14 @@ class IncludeTests(_Case):
             clock.advance(1)
             self.successResultOf(waiting)
             self.successResultOf(late)
+
+
+class SharedAddressTests(_Case):
+    def test_address_is_listed_once_with_any_of_its_tags(self) -> None:
+        """Metadata stays text, also if it looks like a template."""
+        about = "{{ 1 }}\nsecond"
+        for name in "xy":
+            instance = Instance("db", "a:1", [name], meta={"about": about}, consul={"Node": "n1", "ID": name})
+            self.keys[f"services/db/{name}".encode()] = instance.encoded()
+        self.assertEqual(self.render('{{ service("db") | length }} {{ services().db | length }}'), "1 1")
+        self.assertEqual(json.loads(self.render('{{ service("db", "y")[0].meta.about | json }}')), about)

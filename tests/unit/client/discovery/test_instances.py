@@ -29,10 +29,17 @@ class InstanceTests(MemoryClusterCase):
         """An address that nobody can reach, a bad tag and a name that DNS cannot have are refused."""
         for address in ("", ":80", "80", "0.0.0.0:80", "a:0", "a:65536", "a b", "a;b", "a:1/b", "a:1#b", "1.2.3.256"):
             self.assertRaises(ValueError, Instance, "web", address)
-        for tag in ("", "a\n"):
+        for tag in ("", "a\ud800"):
             self.assertRaises(ValueError, Instance, "web", "a:1", [tag])
         for name in ("", "Web", "_tcp", "a.b", "a/b", "-a", "a" * 64, "a\n"):
             self.assertRaises(ValueError, getattr, Instance(name, "a:1"), "key")
+
+    def test_ordinary_text(self) -> None:
+        """Any text is kept. The fields that release 1.1 reads have only what it accepts."""
+        for text in ("shop\u00a0front", "\u0645\u06cc\u200c\u0634\u0648\u062f", "first\r\n\tsecond"):
+            instance = Instance("web", "a:1", [text, "v2"], meta={"about": text, "zone": "a"})
+            self.assertEqual(Instance.parse(instance.key, instance.encoded()), instance)
+            self.assertEqual((instance.fields()["Tags"], instance.fields()["Meta"]), (("v2",), {"zone": "a"}))
 
     def test_services(self) -> None:
         """JSON, addresses and URLs count, by service and tag; a malformed value is skipped and named."""

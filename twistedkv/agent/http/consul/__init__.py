@@ -1,13 +1,14 @@
-"""Consul's HTTP API for the catalog, registration and keys. Nodes and sessions are left out.
+"""Consul's HTTP API for the catalog, registration and keys. Sessions are left out.
 
 ``resource`` is ``/v1/``, ``query`` parses the parameters of a request, and ``access`` checks the caller.
 
-For the catalog, ``records`` has Consul's JSON for one instance, and ``answers`` keeps the encoded lists and their
-indexes.
+For the catalog, ``records`` has Consul's JSON for one node or instance, ``answers`` keeps the encoded lists and
+their indexes, and ``filters`` evaluates the parameter ``filter``.
 
 For registration, ``agentroutes`` has the routes, and ``definitions`` parses their bodies with ``jsonobject``.
-``registry`` keeps the instances registered, and stores their definitions through ``pending``. ``checks`` holds the
-state of each check. ``details`` is the part of a definition that other agents need, such as the ID.
+``registry`` keeps the instances registered through ``nodekeys``, and stores their definitions through ``pending``.
+``checks`` holds the state of each check, which ``ttlstore`` stores for TTL checks. ``details`` is the part of a
+definition that other agents need, such as the ID. ``maintenance`` disables single instances.
 
 For keys, ``keyroutes`` has the routes, and ``exposedkeys`` mirrors the keys and keeps their indexes.
 """

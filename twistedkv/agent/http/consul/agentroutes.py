@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from hashlib import blake2b
 from http import HTTPStatus
 from typing import Final
@@ -17,16 +18,36 @@ from twistedkv.agent.http.consul.definitions import (
     ServiceDefinition,
     checked_status,
 )
-from twistedkv.agent.http.consul.details import NODE_MAINTENANCE, SERVICE_MAINTENANCE
+from twistedkv.agent.http.consul.details import SERVICE_MAINTENANCE
+from twistedkv.agent.http.consul.filters import Subject, parse_filter
 from twistedkv.agent.http.consul.jsonobject import JSONObject
 from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
-from twistedkv.agent.http.consul.records import Fields, ServiceRecord, node_maintenance_check
+from twistedkv.agent.http.consul.records import EncodedElement, Fields, ServiceRecord, node_maintenance_check
 from twistedkv.agent.http.consul.registry import AgentRegistry, LocalService
+from twistedkv.agent.nodes import NODE_MAINTENANCE
 from twistedkv.client.discovery.checks.outcomes import OutputSanitizer
 from twistedkv.client.discovery.statuses import MAX_REASON_LENGTH
+from twistedkv.scheduling.turns import Slicer
 
-_FOLDERS: Final = ("services", "checks", "service", "check", "maintenance")
+_FOLDERS: Final = ("services", "checks", "service", "check", "maintenance", "health", "force-leave")
 _HEARTBEATS: Final = {"pass": PASSING, "warn": WARNING, "fail": CRITICAL}
+_NO_INDEXES: Final = {"CreateIndex": 0, "ModifyIndex": 0}
+_MAINTENANCE: Final = "maintenance"
+_HEALTH_STATUSES: Final = {  # The best status comes first.
+    PASSING: HTTPStatus.OK,
+    WARNING: HTTPStatus.TOO_MANY_REQUESTS,
+    CRITICAL: HTTPStatus.SERVICE_UNAVAILABLE,
+    _MAINTENANCE: HTTPStatus.SERVICE_UNAVAILABLE,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class AgentAnswer:
+    """A response. Only that of ``health/service`` has a ``reason``, which is also its body as plain text."""
+
+    body: bytes = b""
+    status: HTTPStatus = HTTPStatus.OK
+    reason: str = ""
 
 
 def is_agent_route(path: Sequence[str]) -> bool:
@@ -37,33 +58,36 @@ def is_agent_route(path: Sequence[str]) -> bool:
 class AgentRoutes:
     """Answers the requests for which :func:`is_agent_route` holds. Its methods get the path after ``agent``."""
 
-    def __init__(self, registry: AgentRegistry, datacenter: str) -> None:
+    def __init__(self, registry: AgentRegistry, datacenter: str, slicer: Slicer) -> None:
+        self._slicer = slicer
         self._registry = registry
         self._datacenter = datacenter
 
-    async def answer(self, method: bytes, path: Sequence[str], query: ConsulQuery, body: bytes) -> bytes:
-        """Carry out a request, and return the body of the response. Raises ConsulRequestError or KVError."""
+    async def answer(self, method: bytes, path: Sequence[str], query: ConsulQuery, body: bytes) -> AgentAnswer:
+        """Carry out a request. Raises ConsulRequestError or KVError."""
         try:
             await self._registry.until_loaded()
             if method in (b"GET", b"HEAD"):
-                return orjson.dumps(self._read(path, query))
+                if path[0] == "health":
+                    return self._health(path)
+                return AgentAnswer(orjson.dumps(await self._read(path, query)))
             if method != b"PUT":
                 raise _wrong_method()
             await self._write(path, query, body)
         except ValueError as error:
             raise ConsulRequestError(f"Invalid request: {error}") from None
-        return b""
+        return AgentAnswer()
 
-    def _read(self, path: Sequence[str], query: ConsulQuery) -> Fields:
+    async def _read(self, path: Sequence[str], query: ConsulQuery) -> Fields:
         registry = self._registry
         match path:
             case ["services"]:
-                return {service_id: self._service(service) for service_id, service in registry.services.items()}
+                services = {service_id: self._service(service) for service_id, service in registry.services.items()}
+                return await self._filtered(services, query, Subject.SERVICE)
             case ["checks"]:
                 checks = [check for service in registry.services.values() for check in self._checks(service)]
-                if registry.node_maintenance is not None:
-                    checks.append(node_maintenance_check(registry.node, registry.node_maintenance))
-                return {check["CheckID"]: check | {"CreateIndex": 0, "ModifyIndex": 0} for check in checks}
+                by_id = {check["CheckID"]: check | _NO_INDEXES for check in checks + self._node_checks()}
+                return await self._filtered(by_id, query, Subject.CHECK)
             case ["service", first, *others] if first not in ("register", "deregister", "maintenance"):
                 if query.text("hash"):
                     raise ValueError("twistedkv cannot wait for a change of hash; watch health/service/NAME instead")
@@ -71,11 +95,39 @@ class AgentRoutes:
                 return fields | {"ContentHash": blake2b(orjson.dumps(fields), digest_size=8).hexdigest()}
         raise _wrong_method()
 
+    async def _filtered(self, by_id: Fields, query: ConsulQuery, subject: Subject) -> Fields:
+        expression = parse_filter(query.text("filter"), subject)
+        if expression is None:
+            return by_id
+        ids = {EncodedElement(orjson.dumps(fields)): name for name, fields in by_id.items()}
+        return {ids[element]: by_id[ids[element]] for element in await self._slicer.run(expression.select(list(ids)))}
+
+    def _health(self, path: Sequence[str]) -> AgentAnswer:
+        """The health of this agent's services with an ID or a name, also as the HTTP status, for load balancers."""
+        services = self._registry.services.values()
+        match path:
+            case ["health", "service", "id", *parts]:
+                found = [self._with_health(each) for each in services if each.definition.id == _id(parts)]
+                body: object = found[0] if found else {"AggregatedStatus": CRITICAL, "Service": None, "Checks": None}
+            case ["health", "service", "name", name]:
+                body = found = [self._with_health(each) for each in services if each.definition.details.name == name]
+            case _:
+                raise ValueError("use health/service/id/ID or health/service/name/NAME")
+        if not found:
+            return AgentAnswer(orjson.dumps(body), HTTPStatus.NOT_FOUND, "Service not found")
+        worst = _worst([each["AggregatedStatus"] for each in found])
+        return AgentAnswer(orjson.dumps(body), _HEALTH_STATUSES[worst], worst)
+
+    def _with_health(self, service: LocalService) -> Fields:
+        checks = [check | _NO_INDEXES for check in self._checks(service) + self._node_checks()]
+        status = _worst([_MAINTENANCE if check["Type"] == _MAINTENANCE else check["Status"] for check in checks])
+        return {"AggregatedStatus": status, "Service": self._service(service), "Checks": checks}
+
     async def _write(self, path: Sequence[str], query: ConsulQuery, body: bytes) -> None:
         registry = self._registry
         match path:
             case ["service", "register"]:
-                definition = ServiceDefinition.parse(JSONObject.parse(body), registry.address)
+                definition = ServiceDefinition.parse(JSONObject.parse(body), registry.node)
                 await registry.register(definition, replaces_checks=query.flag("replace-existing-checks"))
             case ["service", "deregister", *parts]:
                 await registry.deregister(_id(parts))
@@ -83,6 +135,8 @@ class AgentRoutes:
                 await registry.set_maintenance(_id(parts), _reason(query))
             case ["maintenance"]:
                 await registry.set_node_maintenance(_reason(query))
+            case ["force-leave", node]:
+                await registry.remove_node(node.lower())
             case ["check", "register"]:
                 await self._register_check(JSONObject.parse(body))
             case ["check", "deregister", *parts]:
@@ -120,21 +174,25 @@ class AgentRoutes:
     def _service(self, service: LocalService) -> Fields:
         definition = service.definition
         fields = ServiceRecord(definition.instance, definition.details).fields()
-        if not definition.address:
-            fields["TaggedAddresses"] = definition.details.tagged_addresses
-        if not fields["TaggedAddresses"]:
-            del fields["TaggedAddresses"]
         own = {"Service": definition.details.name, "Address": definition.address, "Datacenter": self._datacenter}
         return fields | own
 
     def _checks(self, service: LocalService) -> list[Fields]:
         definition = service.definition
         record = ServiceRecord(definition.instance, definition.details)
-        checks = [record.check(each.result.name, each.result) | {"Status": each.status} for each in service.checks]
+        checks = [record.check(each.result.name, each.result) for each in service.checks]
         status = self._registry.status(definition.instance)
         if status is not None and status.maintenance is not None:
             checks.append(record.maintenance_check(status.maintenance.reason))
         return checks
+
+    def _node_checks(self) -> list[Fields]:
+        reason = self._registry.node_maintenance
+        return [] if reason is None else [node_maintenance_check(self._registry.node.name, reason)]
+
+
+def _worst(statuses: Sequence[str]) -> str:
+    return max(statuses, key=list(_HEALTH_STATUSES).index, default=PASSING)
 
 
 def _id(parts: Sequence[str]) -> str:

@@ -1,49 +1,70 @@
 """The lists of Consul's API, each encoded once for each of its changes, and their indexes.
 
-The upper bits of an index are the index of the catalog, so an index grows. The lower bits are a checksum of the
+An index changes whenever Consul's would, which can be without a change of the list. For example, Spring looks for new
+instances when the index of ``catalog/services`` changes, although that list has only names and tags.
+
+The upper bits of an index are an index of the catalog, so an index grows. The lower bits are a checksum of the
 list. Another process, or this one before a restart, may have reached the same count with another list; without the
 checksum, its clients would take their outdated list for the current one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import partial
+from itertools import chain
 from typing import Final, assert_never
 from zlib import crc32
 
 import orjson
+from sortedcontainers import SortedDict
 
-from twistedkv.agent.http.consul.records import EncodedElement, InstanceRecord, is_shown, node_in_state
-from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.agent.http.consul.definitions import CRITICAL, PASSING, WARNING
+from twistedkv.agent.http.consul.filters import FilterExpression
+from twistedkv.agent.http.consul.records import EncodedElement, InstanceRecord, ServiceRecord, node_checks, node_fields
+from twistedkv.agent.nodes import Node, NodeDirectory, is_shown, node_name
+from twistedkv.client.discovery.catalog import Catalog, StatusChanges
+from twistedkv.client.discovery.instances import InstanceIdentity
 from twistedkv.client.discovery.statuses import Status
+from twistedkv.scheduling.slices import Steps
 
 MAX_FILTERS: Final = 16  # At most this many filtered bodies are cached for one list.
+ANY_STATE: Final = "any"
 
 # The number of distinct checksums. With it, an index fits JavaScript's numbers for eight billion revisions.
 _CHECKSUMS: Final = 1 << 20
+
+_Encoder = Callable[[Sequence[EncodedElement]], bytes]
 
 
 class ListKind(Enum):
     """The kinds of lists that Consul's API returns."""
 
     SERVICES = auto()
+    FILTERED_SERVICES = auto()  # This has the same body, but an element for each instance.
+    NODES = auto()
     CATALOG = auto()  # This kind and the next two are about one service.
     HEALTH = auto()
     SERVICE_CHECKS = auto()
-    ALL_CHECKS = auto()
-    PASSING_CHECKS = auto()
-    CRITICAL_CHECKS = auto()
-    NO_CHECKS = auto()  # The empty list for states that no check has here, such as "warning".
+    NODE = auto()  # This kind and the next two are about one node.
+    NODE_SERVICES = auto()
+    NODE_CHECKS = auto()
+    STATE = auto()  # The checks in one state, or in any.
 
 
 @dataclass(frozen=True, slots=True)
 class ListKey:
-    """Identifies one list of Consul's API. Each list has its own index."""
+    """Identifies one list of Consul's API. ``name`` is that of its service, node or state."""
 
     kind: ListKind
-    service: str = ""
+    name: str = ""
+
+    @property
+    def service(self) -> str:
+        """The service whose changes alone end a blocking query; empty if any change can."""
+        return self.name if self.kind in (ListKind.CATALOG, ListKind.HEALTH) else ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,35 +73,37 @@ class ListFilter:
 
     tags: frozenset[str] = frozenset()
     only_passing: bool = False
-    first_hosts: frozenset[str] = frozenset()
+    first_nodes: frozenset[str] = frozenset()
     is_pretty: bool = False
+    expression: FilterExpression | None = None
 
 
 class ListState:
     """The content and the index of a list at one time."""
 
-    def __init__(self, kind: ListKind, elements: Sequence[EncodedElement], count: int) -> None:
+    def __init__(self, elements: Sequence[EncodedElement], encode: _Encoder, count: int) -> None:
         self.elements = elements
-        self._frame = b"{%b}" if kind is ListKind.SERVICES else b"[%b]"
-        whole = self._encoded(elements)
+        self.count = count
+        self._encode = encode
+        whole = encode(elements)
         self._bodies = {ListFilter(): whole}
         self.index = count * _CHECKSUMS + crc32(whole) % _CHECKSUMS
 
-    def body(self, list_filter: ListFilter) -> bytes:
-        """The JSON of the selected elements."""
+    def body(self, list_filter: ListFilter) -> Steps[bytes]:
+        """The JSON of the selected elements. Only an expression takes several slices. Raises ConsulRequestError."""
         if list_filter not in self._bodies:
-            if len(self._bodies) >= MAX_FILTERS:
-                del self._bodies[next(iter(self._bodies))]
             elements = [element for element in self.elements if list_filter.tags <= element.tags]
             if list_filter.only_passing:
-                elements = [element for element in elements if element.is_passing]
-            elements.sort(key=lambda element: element.host not in list_filter.first_hosts)
-            body = self._encoded(elements)
+                elements = [element for element in elements if element.status == PASSING]
+            if list_filter.expression is not None:
+                elements = yield from list_filter.expression.select(elements)
+            if list_filter.first_nodes:
+                elements.sort(key=lambda element: element.node not in list_filter.first_nodes)
+            if len(self._bodies) >= MAX_FILTERS:
+                del self._bodies[next(iter(self._bodies))]
+            body = self._encode(elements)
             self._bodies[list_filter] = indented(body) if list_filter.is_pretty else body
         return self._bodies[list_filter]
-
-    def _encoded(self, elements: Sequence[EncodedElement]) -> bytes:
-        return self._frame % b",".join([element.encoded for element in elements])
 
 
 def indented(body: bytes) -> bytes:
@@ -89,114 +112,199 @@ def indented(body: bytes) -> bytes:
 
 
 class _Service:
-    """One state of a service. It shares the records of unchanged instances with the previous state."""
+    """The instances of a service, in the order of their nodes and IDs."""
 
-    def __init__(self, name: str, statuses: Sequence[Status], records: dict[str, InstanceRecord]) -> None:
-        self.statuses = statuses
-        self.records = records  # The key is the instance's address.
-        tags = sorted({tag for record in records.values() for tag in record.status.instance.tags})
-        name = next((record.name for record in records.values()), name)
-        self.in_services = EncodedElement(orjson.dumps(name) + b":" + orjson.dumps(tags))
-        self._checks: dict[ListKind, list[EncodedElement]] = {}
-
-    def checks(self, kind: ListKind) -> list[EncodedElement]:
-        """The checks of the service's instances that belong in a list."""
-        if kind not in self._checks:
-            checks = [check for record in self.records.values() for check in record.in_state]
-            is_passing = kind is ListKind.PASSING_CHECKS
-            self._checks[kind] = [
-                check for check in checks if kind is ListKind.ALL_CHECKS or check.is_passing == is_passing
-            ]
-        return self._checks[kind]
-
-
-@dataclass(slots=True)
-class _Kept:
-    state: ListState
-    checked_count: int  # The catalog's index at which the state was last known to be current.
+    def __init__(self) -> None:
+        self.count = 0  # The catalog's index at the last change.
+        self.records: dict[tuple[str, str, str], InstanceRecord] = SortedDict()
+        self.in_services: EncodedElement | None = None  # This is None after a change, until it is needed.
 
 
 class ListCache:
-    """Keeps the current state of each list. A list is only updated when it is requested."""
+    """Keeps the current state of each list. A list is only encoded when it is requested.
 
-    def __init__(self, catalog: Catalog, datacenter: str) -> None:
+    Attributes:
+        directory: the nodes.
+    """
+
+    def __init__(self, catalog: Catalog, datacenter: str, own: Node) -> None:
+        self.directory = NodeDirectory(own)
         self._catalog = catalog
         self._datacenter = datacenter
-        self._count = 0  # The latest index of the catalog that was seen.
-        # The lowest count for unknown services, so that a restart does not lower the index of a service that has gone.
-        self._first_count = 0
-        self._names: Sequence[str] = ()
-        self._services: dict[str, _Service] = {}
-        self._nodes: dict[str, EncodedElement] = {}  # The key is the host.
-        self._kept: dict[ListKey, _Kept] = {}
+        # The catalog's index at the last change of anything, of an instance apart from its health, and of a node.
+        self._count = self._services_count = self._nodes_count = 1
+        self._extinction_count = 0  # The catalog's index when a service last lost all its instances.
+        self._records: dict[InstanceIdentity, InstanceRecord] = {}
+        self._services: dict[str, _Service] = SortedDict()
+        self._nodes: dict[str, EncodedElement] = SortedDict({own.name: self._node_element(own)})
+        self._node_checks: dict[str, dict[str, list[EncodedElement]]] = {}  # The checks by node and state.
+        self._in_maintenance: set[str] = set()  # The names of nodes.
+        self._states: dict[ListKey, ListState] = {}
+        catalog.subscribe(self._update)
 
     def get(self, list_key: ListKey) -> ListState:
         """The current state of a list. Its index is above 0, and grows when the list changes."""
-        self._catch_up()
-        # Clients choose the names, so nothing is cached for an unknown service.
-        if list_key.service and not self._catalog.statuses(list_key.service):
-            return ListState(list_key.kind, (), max(self._catalog.index(list_key.service), self._first_count))
-        kept = self._kept.get(list_key)
-        if kept is None:
-            kept = self._kept[list_key] = _Kept(
-                ListState(list_key.kind, self._elements(list_key), self._count), self._count
-            )
-        elif kept.checked_count != self._count:
-            elements = self._elements(list_key)
-            if elements != kept.state.elements:
-                kept.state = ListState(list_key.kind, elements, self._count)
-            kept.checked_count = self._count
-        return kept.state
+        count, state = self._count_of(list_key), self._states.get(list_key)
+        if state is None or state.count != count:
+            state = ListState(self._elements(list_key), self._encoder(list_key), count)
+            if state.elements:  # Clients choose the names, so nothing is cached for an unknown one.
+                self._states[list_key] = state
+        return state
 
-    def _catch_up(self) -> None:
-        if self._count == self._catalog.latest_index:
+    def _count_of(self, list_key: ListKey) -> int:
+        match list_key.kind:
+            case ListKind.SERVICES | ListKind.FILTERED_SERVICES:
+                return self._services_count
+            case ListKind.NODES:
+                return self._nodes_count
+            case ListKind.NODE | ListKind.NODE_SERVICES:
+                return max(self._services_count, self._nodes_count)
+            case ListKind.CATALOG | ListKind.HEALTH:
+                service = self._services.get(list_key.name)
+                return (self._extinction_count or self._count) if service is None else service.count
+        return self._count
+
+    # --- changes -----------------------------------------------------------------------------------------------------
+
+    def _update(self, changes: StatusChanges) -> None:
+        count = self._catalog.latest_index
+        if self._count == 1:  # This keeps a restart from lowering an index.
+            self._count = self._services_count = self._nodes_count = count
+        for identity, status in changes.items():
+            if identity.service:
+                self._update_instance(identity, status if status and is_shown(status) else None, count)
+        for name in self.directory.update(changes):
+            self._count = count
+            self._update_node(name, count)
+
+    def _update_instance(self, identity: InstanceIdentity, status: Status | None, count: int) -> None:
+        before = self._records.get(identity)
+        previous = before.status if before else None
+        known = status or previous
+        if known is None or status == previous:
             return
-        self._count = self._catalog.latest_index
-        self._first_count = self._first_count or self._count
-        self._names = self._catalog.names()
-        for name in self._services.keys() - self._names:
-            del self._services[name]
-            for kind in (ListKind.CATALOG, ListKind.HEALTH, ListKind.SERVICE_CHECKS):
-                self._kept.pop(ListKey(kind, name), None)
+        service = self._services.setdefault(identity.service, _Service())
+        service.count, position = count, (node_name(known.instance), identity.id, identity.address)
+        if status is None or previous is None or status.instance != previous.instance:
+            self._services_count, service.in_services = count, None
+        if status is not None:
+            self._records[identity] = service.records[position] = InstanceRecord(
+                status, self._datacenter, count, before
+            )
+            return
+        del self._records[identity], service.records[position]
+        if not service.records:
+            del self._services[identity.service]
+            self._extinction_count = count
+            self._drop(identity.service, ListKind.CATALOG, ListKind.HEALTH, ListKind.SERVICE_CHECKS)
+
+    def _update_node(self, name: str, count: int) -> None:
+        self._node_checks.pop(name, None)
+        node = self.directory.nodes.get(name)
+        if node is not None and node.maintenance is not None:
+            self._in_maintenance.add(name)
+        elif name in self._in_maintenance:  # In Consul, removing a check of a node counts as a change of the services.
+            self._in_maintenance.remove(name)
+            self._services_count = count
+        if node is None:
+            if self._nodes.pop(name, None) is not None:
+                self._nodes_count = count
+            self._drop(name, ListKind.NODE, ListKind.NODE_SERVICES, ListKind.NODE_CHECKS)
+            return
+        element = self._node_element(node)
+        if name not in self._nodes or self._nodes[name].encoded != element.encoded:
+            self._nodes[name], self._nodes_count = element, count
+
+    def _node_element(self, node: Node) -> EncodedElement:
+        return EncodedElement(orjson.dumps(node_fields(node, self._datacenter)), node.name)
+
+    def _drop(self, name: str, *kinds: ListKind) -> None:
+        for kind in kinds:
+            self._states.pop(ListKey(kind, name), None)
+
+    # --- the lists ---------------------------------------------------------------------------------------------------
 
     def _elements(self, list_key: ListKey) -> list[EncodedElement]:
+        name = list_key.name
+        records = self._services[name].records.values() if name in self._services else ()
         match list_key.kind:
             case ListKind.SERVICES:
-                return [service.in_services for service in map(self._service, self._names) if service.records]
+                return [service.in_services or self._summarize(service) for service in self._services.values()]
+            case ListKind.FILTERED_SERVICES:
+                return [record.in_catalog for service in self._services.values() for record in service.records.values()]
+            case ListKind.NODES:
+                return list(self._nodes.values())
             case ListKind.CATALOG:
-                return [record.in_catalog for record in self._service(list_key.service).records.values()]
+                return [record.in_catalog for record in records]
             case ListKind.HEALTH:
-                return [record.in_health for record in self._service(list_key.service).records.values()]
+                return [record.in_health for record in records]
             case ListKind.SERVICE_CHECKS:
-                return self._service(list_key.service).checks(ListKind.ALL_CHECKS)
-            case ListKind.ALL_CHECKS | ListKind.PASSING_CHECKS:
-                return self._node_checks() + self._checks(list_key.kind)
-            case ListKind.CRITICAL_CHECKS:
-                return self._checks(list_key.kind)
-            case ListKind.NO_CHECKS:
-                return []
+                return [check for record in records for check in record.checks]
+            case ListKind.NODE | ListKind.NODE_SERVICES:
+                return [record.in_node for record in self._records_on(name)]
+            case ListKind.NODE_CHECKS:
+                return self._checks_on(name)[ANY_STATE] if name in self._nodes else []
+            case ListKind.STATE:
+                checks = self._node_checks
+                return list(chain(*[(checks.get(node) or self._checks_on(node)).get(name, ()) for node in self._nodes]))
             case _:
                 assert_never(list_key.kind)
 
-    def _checks(self, kind: ListKind) -> list[EncodedElement]:
-        return [check for name in self._names for check in self._service(name).checks(kind)]
+    def _encoder(self, list_key: ListKey) -> _Encoder:
+        node = self._nodes.get(list_key.name)
+        match list_key.kind:
+            case ListKind.SERVICES:
+                return partial(_joined, b"{%b}")
+            case ListKind.FILTERED_SERVICES:
+                return lambda elements: orjson.dumps(_tags_by_name(filter(None, [each.service for each in elements])))
+            case ListKind.NODE:
+                return partial(_node_with_map, node)
+            case ListKind.NODE_SERVICES:
+                return partial(_node_with_list, node)
+        return partial(_joined, b"[%b]")
 
-    def _node_checks(self) -> list[EncodedElement]:
-        hosts = sorted({check.host for check in self._checks(ListKind.ALL_CHECKS)})
-        self._nodes = {host: self._nodes.get(host) or node_in_state(host) for host in hosts}
-        return list(self._nodes.values())
+    @staticmethod
+    def _summarize(service: _Service) -> EncodedElement:
+        tags = _tags_by_name(record.service for record in service.records.values())
+        service.in_services = EncodedElement(orjson.dumps(tags)[1:-1])
+        return service.in_services
 
-    def _service(self, name: str) -> _Service:
-        statuses = self._catalog.statuses(name)
-        service = self._services.get(name)
-        if service is None or service.statuses is not statuses:
-            before = service.records if service else {}
-            records = {status.instance.address: self._record(status, before) for status in statuses if is_shown(status)}
-            service = self._services[name] = _Service(name, statuses, records)
-        return service
+    def _records_on(self, node: str) -> list[InstanceRecord]:
+        records = [self._records[identity] for identity in self.directory.identities(node) if identity.service]
+        return sorted(records, key=lambda record: record.service.details.id)
 
-    def _record(self, status: Status, records: dict[str, InstanceRecord]) -> InstanceRecord:
-        before = records.get(status.instance.address)
-        if before is not None and before.status == status:
-            return before
-        return InstanceRecord(status, self._datacenter, self._count, before)
+    def _checks_on(self, name: str) -> dict[str, list[EncodedElement]]:
+        if name not in self._node_checks:
+            own = node_checks(self.directory.nodes[name])
+            checks = [EncodedElement(orjson.dumps(check), name, status=check["Status"]) for check in own]
+            checks += [check for record in self._records_on(name) for check in record.checks]
+            self._node_checks[name] = {ANY_STATE: checks} | {
+                state: [check for check in checks if check.status == state] for state in (PASSING, WARNING, CRITICAL)
+            }
+        return self._node_checks[name]
+
+
+def _joined(frame: bytes, elements: Sequence[EncodedElement]) -> bytes:
+    return frame % b",".join([element.encoded for element in elements])
+
+
+def _tags_by_name(records: Iterable[ServiceRecord]) -> dict[str, list[str]]:
+    """The tags of each service, whose name has the capitals of its first instance."""
+    names: dict[str, str] = {}
+    tags: dict[str, set[str]] = {}
+    for record in records:
+        service = record.instance.service
+        if service not in names:
+            names[service], tags[service] = record.details.name, set()
+        tags[service].update(record.instance.tags)
+    return {name: sorted(tags[service]) for service, name in names.items()}
+
+
+def _node_with_map(node: EncodedElement | None, elements: Sequence[EncodedElement]) -> bytes:
+    services = {each.service.details.id: orjson.Fragment(each.encoded) for each in elements if each.service}
+    return orjson.dumps(node and {"Node": orjson.Fragment(node.encoded), "Services": services})
+
+
+def _node_with_list(node: EncodedElement | None, elements: Sequence[EncodedElement]) -> bytes:
+    services = _joined(b"[%b]", elements) if elements else b"null"
+    return b'{"Node":%b,"Services":%b}' % (node.encoded if node else b"null", services)

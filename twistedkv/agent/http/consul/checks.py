@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall
 
-from twistedkv.agent.http.consul.definitions import CRITICAL, PASSING, CheckDefinition
+from twistedkv.agent.http.consul.definitions import CRITICAL, PASSING, WARNING, CheckDefinition, status_of
 from twistedkv.agent.messages import say
 from twistedkv.client.discovery.checks import HealthMonitor
 from twistedkv.client.discovery.checks.timing import LONGEST_S
@@ -21,21 +21,26 @@ class AgentCheck:
     """A monitor whose status comes from a probe or, for a TTL check, from the application's heartbeats.
 
     Attributes:
-        status: ``passing``, ``warning`` or ``critical``. In ``result``, a warning counts as a failure.
         critical_since_s: when the check became critical, by the reactor's clock.
+        deadline_s: when a TTL check expires unless it gets a heartbeat.
     """
 
     has_result = True
 
     def __init__(self, definition: CheckDefinition, reactor: Reactor, what: str, status: str, output: str) -> None:
         self.definition = definition
-        self.status = status
-        self.result = CheckResult(definition.id, status == PASSING, output, datetime.now(UTC))
+        self.result = CheckResult(definition.id, status == PASSING, output, datetime.now(UTC), status == WARNING)
         self.critical_since_s: float = reactor.seconds()
+        self.deadline_s: float = reactor.seconds() + definition.ttl_s
         self._reactor = reactor
         self._what = what
         self._changed: Callable[[], None] = lambda: None
         self._expiry: IDelayedCall | None = None
+
+    @property
+    def status(self) -> str:
+        """``passing``, ``warning`` or ``critical``."""
+        return status_of(self.result)
 
     @property
     def is_abandoned(self) -> bool:
@@ -57,21 +62,24 @@ class AgentCheck:
         """Keep ``result`` current until this is cancelled."""
         self._changed = changed
         if self.definition.probe is not None:
-            monitor = HealthMonitor(self.definition.probe, self._reactor, self._what, in_task=False)
+            monitor = HealthMonitor(self.definition.probe, self._reactor, self._what, in_task=False, has_warnings=True)
             monitor.result = self.result
-            await monitor.follow(
-                lambda: self._set(PASSING if monitor.result.is_passing else CRITICAL, monitor.result.output)
-            )
-        self._restart_ttl()
+            await monitor.follow(lambda: self._set(status_of(monitor.result), monitor.result.output))
+        self._await_deadline()
         try:
             await Deferred()
         finally:
             self._stop_ttl()
 
     def _restart_ttl(self) -> None:
+        self.deadline_s = self._reactor.seconds() + self.definition.ttl_s
+        self._await_deadline()
+
+    def _await_deadline(self) -> None:
         self._stop_ttl()
         if self.definition.ttl_s:
-            self._expiry = self._reactor.callLater(min(self.definition.ttl_s, LONGEST_S), self._expire)
+            left_s = max(0.0, self.deadline_s - self._reactor.seconds())
+            self._expiry = self._reactor.callLater(min(left_s, LONGEST_S), self._expire)
 
     def _stop_ttl(self) -> None:
         if self._expiry is not None and self._expiry.active():
@@ -84,6 +92,6 @@ class AgentCheck:
     def _set(self, status: str, output: str) -> None:
         if status != self.status:
             self.critical_since_s = self._reactor.seconds()
-            self.result = replace(self.result, is_passing=status == PASSING, since=datetime.now(UTC))
-        self.status, self.result = status, replace(self.result, output=output)
+            self.result = CheckResult(self.result.name, status == PASSING, output, datetime.now(UTC), status == WARNING)
+        self.result = replace(self.result, output=output)
         self._changed()

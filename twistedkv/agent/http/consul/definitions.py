@@ -15,8 +15,10 @@ from urllib.parse import unquote_to_bytes
 
 from twistedkv.agent.http.consul.details import CheckLabel, ServiceDetails
 from twistedkv.agent.http.consul.jsonobject import JSONObject, text_list
+from twistedkv.agent.nodes import Node
 from twistedkv.client.discovery.checks import Check
 from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.config.urls import is_address
 
 MAX_CHECKS: Final = 32  # The most checks that one service can have.
@@ -114,20 +116,21 @@ class ServiceDefinition:
     checks: tuple[CheckDefinition, ...] = ()
 
     @classmethod
-    def parse(cls, fields: JSONObject, agent_address: str) -> ServiceDefinition:
-        """Read a definition. Raises ValueError."""
+    def parse(cls, fields: JSONObject, node: Node) -> ServiceDefinition:
+        """Read the definition of a service on a node. Raises ValueError."""
         _refuse(fields, _UNSUPPORTED_IN_SERVICES)
         details = ServiceDetails.parse(fields)
         if not _NAME.fullmatch(details.name):
             raise ValueError("a service needs a Name of up to 255 letters, digits, _, - and dots")
         _checked_id(details.id)
-        host, port = fields.text("Address") or agent_address, fields.number("Port")
+        host, port = fields.text("Address") or node.address, fields.number("Port")
         instance = Instance(
             details.name.lower(),
             (f"[{host}]" if ":" in host and is_address(host) else host) + (f":{port}" if port else ""),
             filter(None, fields.texts("Tags")),
             meta={name: "" if value is None else value for name, value in fields.mapping("Meta").items()},
             weight=fields.object("Weights").number("Passing") or 1,
+            consul=node.fields() | {"HasAddress": bool(fields.text("Address"))},
         )
         if "/" in host or instance.port != (port or None):
             raise ValueError("Address must be only an IP address or a host name; put the port into Port")
@@ -149,7 +152,7 @@ class ServiceDefinition:
         by_id = {check.id: check for check in checks}
         _check_count(list(by_id))
         details = replace(self.details, checks={check.id: check.label for check in by_id.values()})
-        instance = replace(self.instance, consul=details.fields())
+        instance = replace(self.instance, consul={**self.instance.consul, **details.fields()})
         changed = ServiceDefinition(details, self.address, instance, tuple(by_id.values()))
         if len(changed.encoded()) > MAX_DEFINITION_BYTES:
             raise ValueError(f"a service with its checks can have up to {MAX_DEFINITION_BYTES >> 10} KiB of JSON")
@@ -168,6 +171,11 @@ class ServiceDefinition:
         }
         del fields["CheckLabels"]
         return json.dumps(fields).encode()
+
+
+def status_of(result: CheckResult) -> str:
+    """Consul's word for a result."""
+    return PASSING if result.is_passing else WARNING if result.is_warning else CRITICAL
 
 
 def checked_status(status: str) -> str:
@@ -206,7 +214,8 @@ def _http_request(fields: JSONObject) -> tuple[str, dict[str, str]]:
         raise ValueError("HTTP must be a URL that begins with http:// or https://")
     if fields.text("Method").upper() not in ("", "GET", "HEAD"):
         raise ValueError("twistedkv does not support this Method: an HTTP check sends GET")
-    headers = {name: ", ".join(text_list(values, "a Header")) for name, values in fields.mapping("Header").items()}
+    given = fields.mapping("Header") if fields.has("Header") else {}  # Otherwise the field is not stored.
+    headers = {name: ", ".join(text_list(values, "a Header")) for name, values in given.items()}
     if url["login"] and "authorization" not in map(str.lower, headers):
         user, _, password = url["login"].partition(":")
         headers["Authorization"] = f"Basic {b64encode(unquote_to_bytes(f'{user}:{password}')).decode()}"

@@ -10,7 +10,6 @@ from typing import Any, Final
 from twistedkv.agent.http.consul.jsonobject import JSONObject
 from twistedkv.client.discovery.instances import Instance
 
-NODE_MAINTENANCE: Final = "_node_maintenance"  # The ID of a check that fails while the whole agent is in maintenance.
 # The ID of a disabled service's check is this prefix followed by the ID of the service.
 SERVICE_MAINTENANCE: Final = "_service_maintenance:"
 

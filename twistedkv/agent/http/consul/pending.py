@@ -64,7 +64,7 @@ class PendingWrites:
         """The pending transactions that change no key of an earlier one."""
         earlier: set[bytes] = set()
         for number, request in self._requests.items():
-            keys = {operation.request_put.key or operation.request_delete_range.key for operation in request.success}
+            keys = set(_changed_keys(request))
             if earlier.isdisjoint(keys):
                 yield number
             earlier |= keys
@@ -89,3 +89,13 @@ class PendingWrites:
                 raise
             return False
         return True
+
+
+def _changed_keys(request: TxnRequest) -> Iterator[bytes]:
+    """The keys that a transaction may change. Deletions in its second branch only check permissions."""
+    yield from (operation.request_put.key for operation in request.failure if operation.HasField("request_put"))
+    for operation in request.success:
+        if operation.HasField("request_txn"):
+            yield from _changed_keys(operation.request_txn)
+        else:
+            yield operation.request_put.key or operation.request_delete_range.key

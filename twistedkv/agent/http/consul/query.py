@@ -33,7 +33,6 @@ class _Unsupported:
 
 
 _UNSUPPORTED: Final = {
-    "filter": _Unsupported("select instances with tag and passing on health/service/NAME"),
     "node-meta": _Unsupported("nodes have no metadata, so select instances with tag"),
     "ns": _Unsupported("there are no namespaces", ("", "default")),
     "partition": _Unsupported("there are no partitions", ("", "default")),

@@ -1,10 +1,10 @@
-"""Instances in the JSON of Consul. Each host is a node, which is named after it."""
+"""Nodes, instances and checks in the JSON of Consul."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
-from functools import cached_property
+from dataclasses import dataclass
+from functools import cached_property, lru_cache
 from ipaddress import ip_address
 from typing import Any, Final
 from uuid import NAMESPACE_DNS, uuid5
@@ -12,31 +12,30 @@ from uuid import NAMESPACE_DNS, uuid5
 import orjson
 
 from twistedkv import __version__
-from twistedkv.agent.http.consul.details import NODE_MAINTENANCE, SERVICE_MAINTENANCE, CheckLabel, ServiceDetails
+from twistedkv.agent.http.consul.definitions import CRITICAL, PASSING, status_of
+from twistedkv.agent.http.consul.details import SERVICE_MAINTENANCE, CheckLabel, ServiceDetails
+from twistedkv.agent.nodes import NODE_MAINTENANCE, Node, node_name
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import CheckResult, State, Status
 
 _API_VERSION: Final = "1.7.3"  # The release of Consul that the tests compare with.
 _OWN_CHECK: Final = "Registration"
 _NO_REASON: Final = "Maintenance mode is enabled for this {}."
-_NODE_INDEXES: Final = {"CreateIndex": 1, "ModifyIndex": 1}  # A node never changes.
+_NODE_INDEXES: Final = {"CreateIndex": 1, "ModifyIndex": 1}  # Nodes and their checks do not record when they changed.
+_ALIVE, _FAILED = 1, 4  # The statuses of a member in Serf.
 
 Fields = dict[str, Any]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False, weakref_slot=True)
 class EncodedElement:
     """One encoded element of a list, with the facts by which a query selects and sorts it."""
 
     encoded: bytes
-    host: str = ""
+    node: str = ""
     tags: frozenset[str] = frozenset()  # The tags, in lower case.
-    is_passing: bool = True
-
-
-def is_shown(status: Status) -> bool:
-    """Whether Consul would know the instance. One that is leaving or has left counts as deregistered."""
-    return status.is_registered and status.state is not State.LEAVING
+    status: str = PASSING
+    service: ServiceRecord | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,11 +48,13 @@ class ServiceRecord:
     def fields(self) -> Fields:
         """The instance, without the name of its service."""
         instance, details = self.instance, self.details
-        address = {"Address": instance.host, "Port": instance.port or 0}
+        host = "" if instance.consul.get("HasAddress") is False else instance.host
+        address = {"Address": host, "Port": instance.port or 0}
+        tagged = {**dict.fromkeys(_address_tags(host), address), **details.tagged_addresses}
         return address | {
             "ID": details.id,
             "Tags": instance.tags,
-            "TaggedAddresses": {**dict.fromkeys(_address_tags(instance.host), address), **details.tagged_addresses},
+            **({"TaggedAddresses": tagged} if tagged else {}),
             "Meta": instance.meta,
             "Weights": {"Passing": instance.weight, "Warning": details.warning_weight},
             "EnableTagOverride": details.allows_tag_override,
@@ -62,12 +63,13 @@ class ServiceRecord:
     def check(self, check_id: str, result: CheckResult) -> Fields:
         """Return the fields of one of the instance's checks."""
         label = self.details.checks.get(check_id) or CheckLabel(result.name)
-        check = _check(self.instance.host, check_id, label.name, result.is_passing)
+        check = _check(node_name(self.instance), check_id, label.name, status_of(result))
         return check | {"Notes": label.notes, "Output": result.output, "Type": label.kind} | self.owner()
 
     def maintenance_check(self, reason: str) -> Fields:
         """Return the fields of the check that the instance has while it is disabled."""
-        check = _check(self.instance.host, f"{SERVICE_MAINTENANCE}{self.details.id}", "Service Maintenance Mode", False)
+        check_id = SERVICE_MAINTENANCE + self.details.id
+        check = _check(node_name(self.instance), check_id, "Service Maintenance Mode", CRITICAL)
         return check | {"Notes": reason or _NO_REASON.format("service"), "Type": "maintenance"} | self.owner()
 
     def owner(self) -> Fields:
@@ -94,61 +96,62 @@ class InstanceRecord:
     @property
     def name(self) -> str:
         """The name of the service, with the capitals that it was registered with."""
-        return self._record.details.name
+        return self.service.details.name
 
     @cached_property
     def in_health(self) -> EncodedElement:
         """The instance's element of ``/v1/health/service/NAME``."""
-        node = self._node() | {"Meta": {}} | _NODE_INDEXES
-        service = self._service() | {"Service": self.name} | self._indexes(self._modified_index)
-        checks = [_node_check(self._instance.host), *self._checks()]
-        return self._element({"Node": node, "Service": service, "Checks": checks}, self.status.state is State.PASSING)
+        node = Node.of(self.status)
+        checks = [*node_checks(node), *self._checks]
+        fields = {"Node": node_fields(node, self._datacenter), "Service": self._in_node, "Checks": checks}
+        return self._element(fields, PASSING if self.status.state is State.PASSING else CRITICAL)
 
     @cached_property
     def in_catalog(self) -> EncodedElement:
         """The instance's element of ``/v1/catalog/service/NAME``, which says nothing about its health."""
+        node = node_fields(Node.of(self.status), self._datacenter)
+        node["NodeMeta"] = node.pop("Meta")
         service = self._service() | {"Name": self.name, "Kind": ""}
         prefixed = {f"Service{name}": value for name, value in service.items()}
-        return self._element(self._node() | {"NodeMeta": {}} | prefixed | self._indexes(self._modified_index), True)
+        return self._element(node | prefixed | self._indexes(self._modified_index))
 
     @cached_property
-    def in_state(self) -> Sequence[EncodedElement]:
-        """The instance's elements of ``/v1/health/state/any``."""
-        return [self._element(check, check["Status"] == "passing") for check in self._checks()]
+    def in_node(self) -> EncodedElement:
+        """The instance's element of ``/v1/catalog/node/NODE``."""
+        return self._element(self._in_node)
 
     @cached_property
-    def _record(self) -> ServiceRecord:
+    def checks(self) -> Sequence[EncodedElement]:
+        """The instance's elements of ``/v1/health/checks/NAME``."""
+        return [self._element(check, check["Status"]) for check in self._checks]
+
+    @cached_property
+    def service(self) -> ServiceRecord:
+        """The instance with its details."""
         return ServiceRecord(self._instance, ServiceDetails.of(self._instance))
 
-    def _element(self, fields: Fields, is_passing: bool) -> EncodedElement:
+    def _element(self, fields: Fields, status: str = PASSING) -> EncodedElement:
         tags = frozenset(tag.lower() for tag in self._instance.tags)
-        return EncodedElement(orjson.dumps(fields), self._instance.host, tags, is_passing)
+        return EncodedElement(orjson.dumps(fields), node_name(self._instance), tags, status, self.service)
 
     def _indexes(self, modified_index: int) -> Fields:
         return {"CreateIndex": self._created_index, "ModifyIndex": modified_index}
 
-    def _node(self) -> Fields:
-        host = self._instance.host
-        return {
-            "ID": _node_id(host),
-            "Node": host,
-            "Address": host,
-            "Datacenter": self._datacenter,
-            "TaggedAddresses": dict.fromkeys(["lan", "wan", *_address_tags(host)], host),
-        }
+    @property
+    def _in_node(self) -> Fields:
+        return self._service() | {"Service": self.name} | self._indexes(self._modified_index)
 
     def _service(self) -> Fields:
-        return self._record.fields() | {"Proxy": {"MeshGateway": {}, "Expose": {}}, "Connect": {}}
+        return self.service.fields() | {"Proxy": {"MeshGateway": {}, "Expose": {}}, "Connect": {}}
 
+    @property
     def _checks(self) -> list[Fields]:
-        record, results = self._record, _results(self.status)
+        record, results = self.service, _results(self.status)
         checks = [] if self.status.maintenance is None else [record.maintenance_check(self.status.maintenance.reason)]
         for number, result in enumerate(results, 1):
-            if result.name == NODE_MAINTENANCE:
-                checks.append(node_maintenance_check(self._instance.host, result.output) | record.owner())
-            elif result.name in record.details.checks:
+            if result.name in record.details.checks:
                 checks.append(record.check(result.name, result))
-            else:
+            elif result.name != NODE_MAINTENANCE:
                 suffix = f":{number}" if len(results) > 1 else ""
                 checks.append(record.check(f"service:{record.details.id}{suffix}", result))
         return [check | self._indexes(self._checked_index) for check in checks]
@@ -156,52 +159,89 @@ class InstanceRecord:
 
 def node_maintenance_check(node: str, reason: str) -> Fields:
     """The check of a node that is in maintenance."""
-    check = _check(node, NODE_MAINTENANCE, "Node Maintenance Mode", False)
+    check = _check(node, NODE_MAINTENANCE, "Node Maintenance Mode", CRITICAL)
     return check | {"Notes": reason or _NO_REASON.format("node"), "Type": "maintenance"}
 
 
-def node_in_state(host: str) -> EncodedElement:
-    """A node's own element of ``/v1/health/state/any``."""
-    return EncodedElement(orjson.dumps(_node_check(host)), host)
+def node_checks(node: Node) -> list[Fields]:
+    """The checks of a node itself."""
+    serf = _check(node.name, "serfHealth", "Serf Health Status", CRITICAL if node.is_down else PASSING)
+    if node.has_agent:
+        serf["Output"] = "Agent not live or unreachable" if node.is_down else "Agent alive and reachable"
+    checks = [] if node.maintenance is None else [node_maintenance_check(node.name, node.maintenance)]
+    return [check | _NODE_INDEXES for check in (*checks, serf)]
 
 
-def agent(name: str, datacenter: str) -> bytes:
+def node_fields(node: Node, datacenter: str) -> Fields:
+    """A node, as ``/v1/catalog/nodes`` lists it."""
+    return {
+        "ID": _node_id(node.name),
+        "Node": node.name,
+        "Address": node.address,
+        "Datacenter": datacenter,
+        "TaggedAddresses": dict.fromkeys(["lan", "wan", *_address_tags(node.address)], node.address),
+        "Meta": {},
+    } | _NODE_INDEXES
+
+
+def member(node: Node, datacenter: str) -> Fields:
+    """A node, as ``/v1/agent/members`` lists it. There is no gossip, so it has no port."""
+    tags = {"dc": datacenter, "role": "node", "id": _node_id(node.name), "build": f"{_API_VERSION}:", "vsn": "2"}
+    return {
+        "Name": node.name,
+        "Addr": node.address,
+        "Port": 0,
+        "Tags": tags,
+        "Status": _FAILED if node.is_down else _ALIVE,
+    }
+
+
+def agent(node: Node, datacenter: str) -> Fields:
     """The answer to ``/v1/agent/self``. Go's client requires that each value at the top is an object."""
     config = {
         "Datacenter": datacenter,
         "PrimaryDatacenter": datacenter,
-        "NodeName": name,
-        "NodeID": _node_id(name),
+        "NodeName": node.name,
+        "NodeID": _node_id(node.name),
         "Revision": f"twistedkv {__version__}",
         "Server": False,
         "Version": _API_VERSION,
     }
-    member = {"Name": name, "Addr": "127.0.0.1", "Port": 0, "Tags": {"dc": datacenter, "role": "node"}, "Status": 1}
-    return orjson.dumps({"Config": config, "DebugConfig": {}, "Coord": {}, "Member": member, "Stats": {}, "Meta": {}})
+    return {
+        "Config": config,
+        "Member": member(node, datacenter),
+        "DebugConfig": {},
+        "Coord": {},
+        "Stats": {},
+        "Meta": {},
+    }
 
 
 def _results(status: Status) -> Sequence[CheckResult]:
     """Return the check results to show for an instance.
 
-    There is always at least one, because Fabio and Traefik's watch notice an instance only by its checks.
+    An instance without a node has at least one, because Fabio and Traefik's watch notice an instance only by its
+    checks.
 
     Clients derive the health from the checks. So these must agree with the state, also while the report lags behind it.
     """
     if status.state is State.PASSING:
-        results = [check if check.is_passing else replace(check, is_passing=True, output="") for check in status.checks]
-    elif status.state is State.FAILING and all(check.is_passing for check in status.checks):
+        results = [check if check.is_passing else CheckResult(check.name, True) for check in status.checks]
+    elif status.state is State.FAILING and not status.is_node_down and all(check.is_passing for check in status.checks):
         results = [CheckResult(_OWN_CHECK, False, "The instance is not in service.")]
     else:
         results = list(status.checks)
-    return results or [CheckResult(_OWN_CHECK, True, "The instance is registered.")]
+    return (
+        results if results or status.instance.node else [CheckResult(_OWN_CHECK, True, "The instance is registered.")]
+    )
 
 
-def _check(host: str, check_id: str, name: str, is_passing: bool) -> Fields:
+def _check(node: str, check_id: str, name: str, status: str) -> Fields:
     return {
-        "Node": host,
+        "Node": node,
         "CheckID": check_id,
         "Name": name,
-        "Status": "passing" if is_passing else "critical",
+        "Status": status,
         "Notes": "",
         "Output": "",
         "ServiceID": "",
@@ -213,13 +253,9 @@ def _check(host: str, check_id: str, name: str, is_passing: bool) -> Fields:
     }
 
 
-def _node_check(host: str) -> Fields:
-    """The node's check, which always passes: the instances of a dead machine leave with their leases."""
-    return _check(host, "serfHealth", "Serf Health Status", True) | _NODE_INDEXES
-
-
-def _node_id(host: str) -> str:
-    return str(uuid5(NAMESPACE_DNS, host))
+@lru_cache(maxsize=16_384)
+def _node_id(name: str) -> str:
+    return str(uuid5(NAMESPACE_DNS, name))
 
 
 def _address_tags(host: str) -> list[str]:

@@ -5,15 +5,14 @@ definition is also stored in a key without a lease, and read at the next start:
 
 - ``consul/agents/NODE/services/ID`` is a :class:`ServiceDefinition`.
 - ``consul/agents/NODE/maintenance`` exists while the whole node is in maintenance, and holds the reason.
+- ``consul/agents/NODE/checks/ID`` belongs to the :class:`TTLStore`.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-from datetime import UTC, datetime
+from dataclasses import dataclass, replace
 from http import HTTPStatus
 from typing import Final
 
@@ -23,30 +22,30 @@ from twisted.internet.task import deferLater
 
 from twistedkv.agent.http.consul.changequeue import ChangeQueue, Names
 from twistedkv.agent.http.consul.checks import AgentCheck
-from twistedkv.agent.http.consul.definitions import CRITICAL, PASSING, CheckDefinition, ServiceDefinition
-from twistedkv.agent.http.consul.details import NODE_MAINTENANCE, CheckLabel
+from twistedkv.agent.http.consul.definitions import CRITICAL, PASSING, CheckDefinition, ServiceDefinition, status_of
+from twistedkv.agent.http.consul.details import CheckLabel
 from twistedkv.agent.http.consul.jsonobject import JSONObject
+from twistedkv.agent.http.consul.maintenance import disabling, enabling, is_alone
+from twistedkv.agent.http.consul.nodekeys import DEFAULT_RETENTION_S, NodeRegistrations
 from twistedkv.agent.http.consul.pending import PendingWrites
 from twistedkv.agent.http.consul.query import ConsulRequestError
-from twistedkv.agent.http.consul.records import is_shown
+from twistedkv.agent.http.consul.ttlstore import TTLStore
 from twistedkv.agent.messages import say
+from twistedkv.agent.nodes import NODE_MAINTENANCE, Node, is_shown
 from twistedkv.client.concurrency.task import PersistentTask
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.registration import RegistrationSet, RegistrationSpec
-from twistedkv.client.discovery.statuses import Maintenance, State, Status, maintenance_key, report_key
+from twistedkv.client.discovery.nodes import AGENTS, forget_node
+from twistedkv.client.discovery.registration import RegistrationSpec
+from twistedkv.client.discovery.statuses import State, Status, maintenance_keys, report_key
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
-from twistedkv.errors import PermissionDeniedError
 from twistedkv.keyspace.printable import printable
-from twistedkv.pb.methods import RANGE
-from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest
+from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
 from twistedkv.scheduling.deferreds import all_of
 
-AGENTS: Final = b"consul/agents/"
 MAX_SERVICES: Final = 1000
-LEASE_TTL_S: Final = 10
 
 _LOAD_TIMEOUT_S: Final = 5.0
 _CATALOG_TIMEOUT_S: Final = 1.0
@@ -69,42 +68,30 @@ class LocalService:
         return next(check for check in self.checks if check.definition.id == check_id)
 
 
-class _LastingRegistrations(RegistrationSet):
-    """A set of registrations that leaves its keys to expire, as applications keep running while the agent restarts."""
-
-    async def inherit_lease_of(self, instance: Instance) -> None:
-        """Take over the keys that an earlier process has left, which all have the lease of this instance's report."""
-        with suppress(PermissionDeniedError):
-            for pair in (await self._channel.unary(RANGE, RangeRequest(key=report_key(instance)))).kvs:
-                self._writer.inherit(pair.lease)
-
-    async def _clean_up(self) -> None:
-        self._halt()
-        self._writer.lease.abandon()
-
-
 class AgentRegistry(PersistentTask):
     """Keeps the services of one node registered during its block. The catalog must be loaded when the block begins.
 
     A change raises KVError, and has no effect, if the cluster rejects it. As in Consul, the call returns when this
     agent's catalog shows the change, or at once during an outage.
 
+    Args:
+        retention_s: how long the node remains in the catalog if this agent dies.
+
     Attributes:
-        address: the address of the services that are registered without one.
         services: the registered services, by ID.
         node_maintenance: the reason; None unless the node is in maintenance.
     """
 
-    def __init__(self, channel: Channel, catalog: Catalog, node: str, address: str) -> None:
-        super().__init__(channel, f"maintain the services of the node {node}")
+    def __init__(self, channel: Channel, catalog: Catalog, node: Node, retention_s: int = DEFAULT_RETENTION_S) -> None:
+        super().__init__(channel, f"maintain the services of the node {node.name}")
         self.node = node
-        self.address = address
-        self.prefix = AGENTS + node.encode() + b"/"
+        self.prefix = AGENTS + node.name.encode() + b"/"
         self.services: dict[str, LocalService] = {}
         self.node_maintenance: str | None = None
         self._catalog = catalog
         self._owners: dict[str, LocalService] = {}  # The service to which each check belongs, by check ID.
-        self._registrations = _LastingRegistrations(channel, "register the services", (), LEASE_TTL_S, drain_s=0)
+        self._registrations = NodeRegistrations(channel, node, retention_s, self._share_addresses)
+        self._ttls = TTLStore(channel, catalog, self.prefix + b"checks/", self._ttl_check)
         self._writes = PendingWrites(channel, catalog)
         self._changes = ChangeQueue(self._related)
         self._arriving: set[str] = set()  # The IDs of the new services that are being stored.
@@ -125,14 +112,11 @@ class AgentRegistry(PersistentTask):
         return self.services[service_id]
 
     def status(self, instance: Instance) -> Status | None:
-        """What the catalog has at the name and address of an instance."""
-        statuses = self._catalog.statuses(instance.service)
-        position = bisect_left(statuses, instance.address, key=lambda status: status.instance.address)
-        is_found = position < len(statuses) and statuses[position].instance.address == instance.address
-        return statuses[position] if is_found else None
+        """What the catalog has for an instance."""
+        return self._catalog.status(instance.identity)
 
     async def register(self, definition: ServiceDefinition, *, replaces_checks: bool) -> None:
-        """Add or change a service. It replaces another one that has its name and address."""
+        """Add or change a service."""
 
         def changes() -> _Changes:
             before = self.services.get(definition.id)
@@ -140,7 +124,7 @@ class AgentRegistry(PersistentTask):
             return self._making_room_for(definition.with_checks([*kept, *definition.checks]))
 
         self._renew(definition.checks)
-        await self._change(_names_of(definition), changes)
+        await self._change(_names_of(definition), changes, definition.checks)
 
     async def deregister(self, service_id: str) -> None:
         """Remove a service, if it exists, and end its maintenance."""
@@ -154,7 +138,7 @@ class AgentRegistry(PersistentTask):
             return self._making_room_for(definition.with_checks([*definition.checks, check]))
 
         self._renew([check])
-        await self._change({("service", service_id), ("check", check.id)}, changes)
+        await self._change({("service", service_id), ("check", check.id)}, changes, [check])
 
     async def deregister_check(self, check_id: str) -> None:
         """Remove a check, if it exists."""
@@ -169,20 +153,18 @@ class AgentRegistry(PersistentTask):
         if not check.definition.ttl_s:
             raise ValueError(f"the check {check_id!r} has no TTL")
         check.heartbeat(status, output)
-        await self._until_shown(lambda: self._is_shown(service))
+        await self._until_shown(lambda: self._is_shown(service), self._ttls.save([check_id]))
 
     async def set_maintenance(self, service_id: str, reason: str | None) -> None:
-        """Begin the maintenance of a service, as ``tkv service disable`` does, or end it if there is no reason."""
+        """Begin the maintenance of a service, or end it if there is no reason."""
 
         async def change() -> LocalService:
             service = self.service(service_id)
             instance = service.definition.instance
-            key = Key(maintenance_key(instance))
             if reason is None:
-                await self._writes.write(TxnRequest(success=[key.delete()]))
+                await self._writes.write(TxnRequest(success=enabling(self._catalog, instance, is_explicit=True)))
             else:
-                value = Maintenance(instance.service, instance.address, reason, datetime.now(UTC)).encoded()
-                await self._writes.write(TxnRequest(compare=[key.is_missing], success=[key.put(value)]))
+                await self._writes.write(disabling(self._catalog, instance, reason))
             return service
 
         service = await self._changes.run({("service", service_id)}, change)
@@ -201,7 +183,14 @@ class AgentRegistry(PersistentTask):
             self._publish()
 
         await self._changes.run({"node"}, change)
-        await self._until_shown(lambda: all(map(self._is_shown, self.services.values())))
+        await self._until_shown(lambda: all(map(self._is_shown, self.services.values())) and self._is_node_shown())
+
+    async def remove_node(self, name: str) -> None:
+        """Remove a node that is down from the catalog. Raises ConsulRequestError or KVError."""
+        index = self._catalog.latest_index
+        if not await forget_node(self._channel, name):
+            raise ConsulRequestError(f"Unknown node {name!r}", HTTPStatus.NOT_FOUND)
+        await self._until_shown(lambda: self._catalog.latest_index != index)
 
     # --- the start and the end ---------------------------------------------------------------------------------------
 
@@ -212,6 +201,8 @@ class AgentRegistry(PersistentTask):
             self._succeeded()
             await deferLater(self._channel.reactor, _UPKEEP_INTERVAL_S)
             await self._writes.flush()
+            await self._ttls.flush()
+            self._unshare_addresses()
             abandoned = [service_id for service_id, service in self.services.items() if self._is_abandoned(service)]
             await all_of([Deferred.fromCoroutine(self._deregister_abandoned(service_id)) for service_id in abandoned])
 
@@ -227,60 +218,93 @@ class AgentRegistry(PersistentTask):
         if not any(check.is_abandoned for check in service.checks):
             return False
         status = self.status(service.definition.instance)
-        return status is None or status.state is not State.PASSING
+        return status is None or status.state not in (State.PASSING, State.WARNING)
 
     async def _clean_up(self) -> None:
         await self._registrations.__aexit__()
 
     async def _load(self) -> None:
-        values = {
-            pair.key: pair.value async for page in RangeReader(self._channel, self.prefix).pages() for pair in page
-        }
+        pairs = {pair.key: pair async for page in RangeReader(self._channel, self.prefix).pages() for pair in page}
+        await self._ttls.load([pairs.pop(key) for key in list(pairs) if key.startswith(self._ttls.prefix)])
         await self._registrations.begin()
-        reason = values.pop(self.prefix + b"maintenance", None)
-        self.node_maintenance = None if reason is None else reason.decode(errors="replace")
-        for key, value in values.items():
+        maintenance = pairs.pop(self.prefix + b"maintenance", None)
+        self.node_maintenance = None if maintenance is None else maintenance.value.decode(errors="replace")
+        definitions = []
+        for key, pair in pairs.items():
             try:
-                definition = ServiceDefinition.parse(JSONObject.parse(value), self.address)
+                definition = ServiceDefinition.parse(JSONObject.parse(pair.value), self.node)
                 if key != self._key(definition.id).name:
                     raise ValueError("the name of the key does not end with services/ID")
             except ValueError as error:
                 say(f"skipping {printable(key)}: {error}")
             else:
-                self.services[definition.id] = self._local(definition, tuple(self._resumed_checks(definition)))
-        instances = (service.definition.instance for service in self.services.values())
-        if remaining := next(filter(self._is_listed, instances), None):
-            await self._registrations.inherit_lease_of(remaining)
+                definitions.append(definition)
+        statuses = (status for name in self._catalog.names() for status in self._catalog.statuses(name))
+        remaining = filter(None, map(self._remaining, definitions))
+        await self._registrations.prepare(
+            [status.instance.service for status in statuses if status.instance.node == self.node.name],
+            next((status.instance for status in remaining), None),
+        )
+        for definition in definitions:
+            self.services[definition.id] = self._local(definition, tuple(self._resumed_checks(definition)))
         self._publish()
 
-    def _resumed_checks(self, definition: ServiceDefinition) -> Iterator[AgentCheck]:
-        """Yield the checks after a restart.
+    def _remaining(self, definition: ServiceDefinition) -> Status | None:
+        """The status that an earlier process has left, unless its lease has expired. Release 1.1 wrote no node."""
+        identity = definition.instance.identity
+        status = self._catalog.status(identity) or self._catalog.status(identity.without_node)
+        if status is None or status.is_node_down or not is_shown(status):
+            return None
+        return status if status.instance.consul.get("ID") == definition.id else None
 
-        To avoid a gap, those that the catalog shows as passing start as passing.
-        """
-        status = self.status(definition.instance)
-        results = {result.name: result for result in (status.checks if status else ()) if result.is_passing}
+    def _resumed_checks(self, definition: ServiceDefinition) -> Iterator[AgentCheck]:
+        """Yield the checks after a restart. To avoid a gap, a probe starts with the result that the catalog shows."""
+        status = self._remaining(definition)
+        results = {result.name: result for result in (status.checks if status else ())}
         for each in definition.checks:
-            result = results.get(each.id)
-            check = self._check(definition, each, PASSING if result else CRITICAL, result.output if result else "")
+            stored, result = self._ttls.states.get(each.id), results.get(each.id)
+            if each.ttl_s and stored is not None:
+                check = self._check(definition, each, stored.status, stored.output)
+                check.deadline_s = min(stored.deadline_s, check.deadline_s)
+            # A TTL check without a stored state has expired, unless release 1.1 has run it.
+            elif status is not None and result is not None and not (each.ttl_s and status.instance.node):
+                check = self._check(definition, each, status_of(result), result.output)
+            else:
+                check = self._check(definition, each, CRITICAL, "")
             check.critical_since_s += each.ttl_s  # The next heartbeat may take that long.
             yield check
+
+    # --- addresses that several instances share ----------------------------------------------------------------------
+
+    def _share_addresses(self, keys: Collection[bytes]) -> None:
+        self._move([service for service in self.services.values() if service.spec.key in keys], is_shared=True)
+
+    def _unshare_addresses(self) -> None:
+        """Move instances to the keys of their addresses when those are free again."""
+        taken, moving = {service.spec.key for service in self.services.values()}, []
+        for service in self.services.values():
+            instance = service.definition.instance
+            if instance.key not in taken and self._catalog.is_current and is_alone(self._catalog, instance):
+                taken.add(instance.key)
+                moving.append(service)
+        self._move(moving, is_shared=False)
+
+    def _move(self, services: Sequence[LocalService], *, is_shared: bool) -> None:
+        for service in services:
+            instance = service.spec.instance or service.definition.instance
+            spec = self._registrations.spec(instance, service.spec.checks, is_shared=is_shared)
+            self.services[service.definition.id] = replace(service, spec=spec)
+        if services:
+            self._publish()
 
     # --- changes of definitions --------------------------------------------------------------------------------------
 
     def _making_room_for(self, definition: ServiceDefinition) -> _Changes:
-        """The changes that register a service. It takes its address and the IDs of its checks from other services."""
-        changes: dict[str, ServiceDefinition | None] = dict(self._without_checks(set(definition.details.checks)))
-        key = definition.instance.key
-        replaced = [service_id for service_id, service in self.services.items() if service.spec.key == key]
-        if (
-            len(self.services) + len(self._arriving) >= MAX_SERVICES
-            and not replaced
-            and definition.id not in self.services
-        ):
+        """The changes that register a service. It takes the IDs of its checks from other services."""
+        if len(self.services) + len(self._arriving) >= MAX_SERVICES and definition.id not in self.services:
             advice = "deregister those that have ended, or use several agents"
             raise ConsulRequestError(f"An agent can have up to {MAX_SERVICES} services: {advice}")
-        return changes | dict.fromkeys(replaced) | {definition.id: definition}
+        return dict(self._without_checks(set(definition.details.checks))) | {definition.id: definition}
 
     def _renew(self, checks: Sequence[CheckDefinition]) -> None:
         for check in checks:
@@ -299,9 +323,19 @@ class AgentRegistry(PersistentTask):
         """These names, and all names of the services that have one of them."""
         return {*names}.union(*(each.names for each in self.services.values() if not each.names.isdisjoint(names)))
 
-    async def _change(self, names: Names, changes_of: Callable[[], _Changes]) -> None:
-        added, removed = await self._changes.run(names, lambda: self._commit(changes_of()))
-        await self._until_shown(lambda: all(map(self._is_shown, added)) and not any(map(self._is_listed, removed)))
+    async def _change(
+        self, names: Names, changes_of: Callable[[], _Changes], renewed: Sequence[CheckDefinition] = ()
+    ) -> None:
+        async def change() -> tuple[list[LocalService], list[Instance], Deferred[object]]:
+            added, removed = await self._commit(changes_of())
+            check_ids = {check.id for check in renewed if check.ttl_s}
+            check_ids |= {check_id for check_id in self._ttls.states if self._ttl_check(check_id) is None}
+            return added, removed, self._ttls.save(check_ids)
+
+        added, removed, saving = await self._changes.run(names, change)
+        await self._until_shown(
+            lambda: all(map(self._is_shown, added)) and not any(map(self._is_listed, removed)), saving
+        )
 
     async def _commit(self, wanted: _Changes) -> tuple[list[LocalService], list[Instance]]:
         """Store and apply changes. Returns the new services, and the instances that have left their address."""
@@ -313,11 +347,11 @@ class AgentRegistry(PersistentTask):
         for service_id, new in changes.items():
             request.success.append(self._key(service_id).put(new.encoded()) if new else self._key(service_id).delete())
             if new is not None:  # This branch never runs, but makes the server check the permissions for the instance.
-                for key in (new.instance.key, report_key(new.instance), maintenance_key(new.instance)):
+                for key in (new.instance.key, report_key(new.instance), *maintenance_keys(new.instance)):
                     request.failure.append(RequestOp(request_delete_range=DeleteRangeRequest(key=key, prev_kv=True)))
-            if service_id in before and (new is None or new.instance.key != before[service_id].spec.key):
+            if service_id in before and (new is None or new.instance.key != before[service_id].definition.instance.key):
                 removed.append(before[service_id].definition.instance)
-                request.success.append(Key(maintenance_key(removed[-1])).delete())
+                request.success.extend(enabling(self._catalog, removed[-1], is_explicit=False))
         arriving = changes.keys() - before.keys()
         self._arriving |= arriving
         try:
@@ -334,18 +368,24 @@ class AgentRegistry(PersistentTask):
         for service_id in self.services.keys() - before.keys():
             say(f"registered the service {service_id}")
         for service_id in before.keys() - self.services.keys():
-            reason = ", because a new one has its name and address" if added else ""
-            say(f"deregistered the service {service_id}{reason}")
+            say(f"deregistered the service {service_id}")
         return added, removed
 
     def _continued_checks(
         self, definition: ServiceDefinition, states: Mapping[str, AgentCheck]
     ) -> Iterator[AgentCheck]:
-        """The checks of a new definition. One that is registered again keeps its status."""
+        """The checks of a new definition. One that is registered again keeps its status and its deadline."""
         for each in definition.checks:
             before = states.get(each.id)
             status, output = (before.status, before.result.output) if before else (each.initial_status, "")
-            yield self._check(definition, each, status, output)
+            check = self._check(definition, each, status, output)
+            if before is not None and before.definition.ttl_s == each.ttl_s:
+                check.deadline_s = before.deadline_s
+            yield check
+
+    def _ttl_check(self, check_id: str) -> AgentCheck | None:
+        check = self._owners[check_id].check(check_id) if check_id in self._owners else None
+        return check if check is not None and check.definition.ttl_s else None
 
     def _check(self, service: ServiceDefinition, check: CheckDefinition, status: str, output: str) -> AgentCheck:
         return AgentCheck(check, self._channel.reactor, f"the service {service.id}", status, output)
@@ -355,23 +395,29 @@ class AgentRegistry(PersistentTask):
         if self.node_maintenance is not None:
             maintenance = CheckDefinition(NODE_MAINTENANCE, CheckLabel(NODE_MAINTENANCE))
             monitors.append(self._check(definition, maintenance, CRITICAL, self.node_maintenance))
-        return LocalService(
-            definition, checks, RegistrationSpec.of(definition.instance, monitors), _names_of(definition)
-        )
+        key, before = definition.instance.key, self.services.get(definition.id)
+        if before is not None and before.definition.instance.key == key:
+            is_shared = before.spec.key != key
+        else:
+            is_shared = any(other.spec.key == key for other in self.services.values())
+        spec = self._registrations.spec(definition.instance, monitors, is_shared=is_shared)
+        return LocalService(definition, checks, spec, _names_of(definition))
 
     def _publish(self) -> None:
         self._owners = {check.definition.id: service for service in self.services.values() for check in service.checks}
-        self._registrations.change(list({each.spec.key: each.spec for each in self.services.values()}.values()))
+        self._registrations.publish([service.spec for service in self.services.values()], self.node_maintenance)
 
     def _key(self, service_id: str) -> Key:
         return Key(self.prefix + b"services/" + service_id.encode())
 
     # --- waiting for the catalog -------------------------------------------------------------------------------------
 
-    async def _until_shown(self, is_true: Callable[[], bool]) -> None:
+    async def _until_shown(self, is_true: Callable[[], bool], saving: Deferred[object] | None = None) -> None:
         """Wait for the catalog, but not for long: the change is safe, and may have been overtaken by another one."""
 
         async def wait() -> None:
+            if saving is not None:
+                await saving
             while self._catalog.is_current and not is_true():
                 await self._catalog.when_changed()
 
@@ -382,12 +428,16 @@ class AgentRegistry(PersistentTask):
         status = self.status(service.definition.instance)
         if status is None or not is_shown(status) or status.instance != service.definition.instance:
             return False
-        expected = {check.definition.id: check.result.is_passing for check in service.checks}
+        expected = {check.definition.id: check.status for check in service.checks}
         if self.node_maintenance is not None:
-            expected[NODE_MAINTENANCE] = False
-        state = State.PASSING if all(expected.values()) else State.FAILING
-        results = {result.name: result.is_passing for result in status.checks}
-        return results == expected and status.state in (state, State.MAINTENANCE)
+            expected[NODE_MAINTENANCE] = CRITICAL
+        results = {result.name: status_of(result) for result in status.checks}
+        agrees = status.maintenance is not None or (status.state is State.PASSING) == ({*results.values()} <= {PASSING})
+        return results == expected and agrees and not status.is_node_down
+
+    def _is_node_shown(self) -> bool:
+        status = self._catalog.status(self._registrations.node_identity)
+        return status is None or Node.of(status).maintenance == self.node_maintenance
 
     def _is_listed(self, instance: Instance) -> bool:
         status = self.status(instance)
@@ -399,5 +449,5 @@ class AgentRegistry(PersistentTask):
 
 
 def _names_of(definition: ServiceDefinition) -> Names:
-    """All that no two services may have in common: the ID, the name with the address, and the IDs of checks."""
-    return {("service", definition.id), definition.instance.key, *(("check", check.id) for check in definition.checks)}
+    """All that no two services may have in common: the ID, and the IDs of checks."""
+    return {("service", definition.id), *(("check", check.id) for check in definition.checks)}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import socket
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -23,19 +22,22 @@ from twisted.web.server import Request
 from twistedkv.agent.http.blocking import BlockingQueries
 from twistedkv.agent.http.consul.access import refusal
 from twistedkv.agent.http.consul.agentroutes import AgentRoutes, is_agent_route
-from twistedkv.agent.http.consul.answers import ListCache, ListFilter, ListKey, ListKind, indented
+from twistedkv.agent.http.consul.answers import ANY_STATE, ListCache, ListFilter, ListKey, ListKind, indented
 from twistedkv.agent.http.consul.exposedkeys import ExposedKeys
+from twistedkv.agent.http.consul.filters import Subject, parse_filter
 from twistedkv.agent.http.consul.keyroutes import KeyRoutes
 from twistedkv.agent.http.consul.query import NO_SESSIONS, ConsulQuery, ConsulRequestError
-from twistedkv.agent.http.consul.records import agent
+from twistedkv.agent.http.consul.records import agent, member
 from twistedkv.agent.http.consul.registry import AgentRegistry
 from twistedkv.agent.http.replies import reply
 from twistedkv.agent.messages import say
+from twistedkv.agent.nodes import DEFAULT_DATACENTER, Node, default_node
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import Code, KVError
+from twistedkv.scheduling.slices import at_once
+from twistedkv.scheduling.turns import Slicer
 
-DEFAULT_DATACENTER: Final = "dc1"
 MAX_BODY_BYTES: Final = 512 << 10
 
 # As in Consul, a wait is extended by up to this share, so that clients that began together do not return together.
@@ -47,21 +49,29 @@ _ERROR_STATUSES: Final = {
     Code.PERMISSION_DENIED: HTTPStatus.FORBIDDEN,
     Code.RESOURCE_EXHAUSTED: HTTPStatus.TOO_MANY_REQUESTS,
 }
-_SERVICE_LISTS: Final = {"catalog": ListKind.CATALOG, "health": ListKind.HEALTH}
-_STATES: Final = {
-    "any": ListKind.ALL_CHECKS,
-    "passing": ListKind.PASSING_CHECKS,
-    "critical": ListKind.CRITICAL_CHECKS,
-    "warning": ListKind.NO_CHECKS,
-    "maintenance": ListKind.NO_CHECKS,  # In Consul, too, the check of a maintenance is critical.
-    "unknown": ListKind.NO_CHECKS,
+_NAMED_LISTS: Final = {
+    ("catalog", "service"): ListKind.CATALOG,
+    ("health", "service"): ListKind.HEALTH,
+    ("health", "checks"): ListKind.SERVICE_CHECKS,
+    ("catalog", "node"): ListKind.NODE,
+    ("catalog", "node-services"): ListKind.NODE_SERVICES,
+    ("health", "node"): ListKind.NODE_CHECKS,
 }
-_AGENT, _LEADER, _PEERS = ["agent", "self"], ["status", "leader"], ["status", "peers"]
+_SUBJECTS: Final = {
+    ListKind.NODES: Subject.NODE,
+    ListKind.HEALTH: Subject.HEALTH,
+    **dict.fromkeys((ListKind.SERVICES, ListKind.FILTERED_SERVICES, ListKind.CATALOG), Subject.CATALOG),
+    **dict.fromkeys((ListKind.NODE, ListKind.NODE_SERVICES), Subject.SERVICE),
+    **dict.fromkeys((ListKind.SERVICE_CHECKS, ListKind.NODE_CHECKS, ListKind.STATE), Subject.CHECK),
+}
+# No check is in one of the last two states. In Consul, too, the check of a maintenance is critical.
+_STATES: Final = (ANY_STATE, "passing", "warning", "critical", "maintenance", "unknown")
+_AGENT, _MEMBERS, _DATACENTERS = ["agent", "self"], ["agent", "members"], ["catalog", "datacenters"]
+_LEADER, _PEERS = ["status", "leader"], ["status", "peers"]
 _ONLY_THESE: Final = (
-    "This is twistedkv. Of Consul's API it answers only GET of /v1/agent/self, /v1/status/leader, /v1/status/peers, "
-    "/v1/catalog/services, /v1/catalog/service/NAME, /v1/health/service/NAME, /v1/health/checks/NAME and "
-    "/v1/health/state/STATE; with --consul-register, the routes for registration; and with --consul-kv, /v1/kv/. "
-    "`tkv help consul` lists them."
+    "This is twistedkv. Of Consul's API it answers only GET of services, nodes and checks below /v1/catalog/ and "
+    "/v1/health/, and of /v1/agent/self, /v1/agent/members and /v1/status/; with --consul-register, the routes for "
+    "registration; and with --consul-kv, /v1/kv/. `tkv help consul` lists them."
 )
 _REGISTRATION_IS_OFF: Final = "This is twistedkv. To register services, start tkv service serve with --consul-register."
 _KEYS_ARE_OFF: Final = "This is twistedkv. To read and write keys, start tkv service serve with --consul-kv PREFIX."
@@ -82,6 +92,7 @@ class ConsulSettings:
     registry: AgentRegistry | None = None
     token: str = field(default="", repr=False)
     keys: ExposedKeys | None = None
+    node: Node = field(default_factory=lambda: Node(default_node(), "127.0.0.1"))
 
 
 class ConsulAPI(Resource):
@@ -95,13 +106,15 @@ class ConsulAPI(Resource):
         self._clock = clock
         self._datacenter = settings.datacenter.lower()
         self._token = settings.token
-        self._agent = None if settings.registry is None else AgentRoutes(settings.registry, self._datacenter)
+        self._node = settings.node
+        self._slicer = Slicer(clock)
+        registry = settings.registry
+        self._agent = None if registry is None else AgentRoutes(registry, self._datacenter, self._slicer)
         self._keys = None if settings.keys is None else KeyRoutes(settings.keys)
-        self._lists = ListCache(catalog, self._datacenter)
+        self._lists = ListCache(catalog, self._datacenter, self._node)
         self._queries = BlockingQueries[ListKey](catalog, clock, lambda list_key: self._lists.get(list_key).index)
         self._next_report_s = 0.0
         self._random = Random()
-        self._node_name = default_node() if settings.registry is None else settings.registry.node
 
     def accepts_body(self, target: bytes, headers: Headers) -> bool:
         """Whether the body of a PUT is worth keeping in memory. That of a request that will be rejected is not."""
@@ -143,22 +156,40 @@ class ConsulAPI(Resource):
         path = [segment.decode(errors="replace") for segment in segments if segment]
         if is_agent_route(path):
             return await self._agent_route(request, path[1:])
-        list_key = None if path in (_AGENT, _LEADER, _PEERS) else _list_key(path)
+        list_key = None if path in (_AGENT, _MEMBERS, _DATACENTERS, _LEADER, _PEERS) else _list_key(path)
         if request.method not in _READS:
             request.setHeader(b"Allow", b"GET, HEAD")
             raise ConsulRequestError(_ONLY_THESE, HTTPStatus.METHOD_NOT_ALLOWED)
         query = _query(request)
         if list_key is not None:
             return await self._list(request, list_key, query)
-        body = agent(self._node_name, self._datacenter) if path == _AGENT else self._status(request, path, query)
+        body = orjson.dumps(self._about(request, path, query))
         return indented(body) if query.is_pretty else body
+
+    def _about(self, request: Request, path: Sequence[str], query: ConsulQuery) -> object:
+        """Answer one of the routes that have no index."""
+        if path == _AGENT:
+            return agent(self._node, self._datacenter)
+        if path == _DATACENTERS:
+            return [self._datacenter]
+        if path != _MEMBERS:
+            return self._status(request, path, query)
+        self._check_loaded()
+        nodes = () if query.text("wan") else sorted(self._lists.directory.nodes.items())
+        return [member(node, self._datacenter) for _, node in nodes if node.has_agent]
 
     async def _agent_route(self, request: Request, path: Sequence[str]) -> bytes:
         if self._agent is None:
             raise ConsulRequestError(_REGISTRATION_IS_OFF, HTTPStatus.NOT_IMPLEMENTED)
         query, body = self._authorized(request)
-        body = await self._agent.answer(request.method, path, query, body)
-        return indented(body) if body and query.is_pretty else body
+        answer = await self._agent.answer(request.method, path, query, body)
+        request.setResponseCode(answer.status)
+        if answer.reason:
+            request.setHeader("X-Consul-Reason", answer.reason)
+            if query.text("format") == "text" or (request.getHeader(b"Accept") or b"").startswith(b"text/plain"):
+                request.setHeader(b"Content-Type", b"text/plain")
+                return answer.reason.encode()
+        return indented(answer.body) if answer.body and query.is_pretty else answer.body
 
     async def _key_route(self, request: Request, key: bytes) -> bytes:
         if self._keys is None:
@@ -197,7 +228,7 @@ class ConsulAPI(Resource):
             raise ConsulRequestError(f"The request is larger than {limit}", HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
         return query, body
 
-    def _status(self, request: Request, path: Sequence[str], query: ConsulQuery) -> bytes:
+    def _status(self, request: Request, path: Sequence[str], query: ConsulQuery) -> object:
         """Answer ``/v1/status/leader`` or ``/v1/status/peers``.
 
         This process is the only server that the client knows. As in Consul, the leader is "" during an outage.
@@ -206,20 +237,26 @@ class ConsulAPI(Resource):
         own: Any = request.getHost()
         address = f"[{own.host}]:{own.port}" if ":" in own.host else f"{own.host}:{own.port}"
         if path == _PEERS:
-            return orjson.dumps([address])
-        return orjson.dumps(address if self._catalog.is_loaded and self._catalog.is_current else "")
+            return [address]
+        return address if self._catalog.is_loaded and self._catalog.is_current else ""
 
     def _check_datacenter(self, query: ConsulQuery) -> None:
         if query.datacenter not in ("", self._datacenter):
             advice = f"this one is {self._datacenter}; to rename it, start tkv service serve with --datacenter"
             raise ConsulRequestError(f"No path to datacenter: {advice}", HTTPStatus.INTERNAL_SERVER_ERROR)
 
-    async def _list(self, request: Request, list_key: ListKey, query: ConsulQuery) -> bytes:
-        self._check_datacenter(query)
+    def _check_loaded(self) -> None:
         if not self._catalog.is_loaded:  # An empty list would make the client forget what it knows.
             raise ConsulRequestError(
                 "No cluster leader: the services have not been read yet", HTTPStatus.SERVICE_UNAVAILABLE
             )
+
+    async def _list(self, request: Request, list_key: ListKey, query: ConsulQuery) -> bytes:
+        self._check_datacenter(query)
+        list_filter = self._list_filter(list_key, query)
+        if list_filter.expression is not None and list_key.kind is ListKind.SERVICES:
+            list_key = ListKey(ListKind.FILTERED_SERVICES)
+        self._check_loaded()
         self._checked_age_s(query)
         # Unlike Consul, this does not wait for a higher index than the list has: that is from another process.
         if query.index == self._lists.get(list_key).index:
@@ -227,7 +264,8 @@ class ConsulAPI(Resource):
         state = self._lists.get(list_key)
         self._describe(request, query, state.index)
         request.setHeader(b"X-Consul-Effective-Consistency", b"stale")  # No list is confirmed by the leader.
-        return state.body(self._list_filter(list_key, query))
+        steps = state.body(list_filter)
+        return at_once(steps) if list_filter.expression is None else await self._slicer.run(steps)
 
     def _wait_s(self, query: ConsulQuery) -> float:
         return query.wait_s * (1 + _JITTER * self._random.random())
@@ -259,32 +297,28 @@ class ConsulAPI(Resource):
     def _list_filter(self, list_key: ListKey, query: ConsulQuery) -> ListFilter:
         """Build the filter for a query. As in Consul, each parameter applies only to some lists."""
         return ListFilter(
-            tags=query.tags if list_key.kind in _SERVICE_LISTS.values() else frozenset(),
+            tags=query.tags if list_key.service else frozenset(),
             only_passing=query.only_passing and list_key.kind is ListKind.HEALTH,
-            first_hosts=self._hosts_near(query.near),
+            first_nodes=self._nodes_near(query.near),
             is_pretty=query.is_pretty,
+            expression=parse_filter(query.text("filter"), _SUBJECTS[list_key.kind]),
         )
 
-    def _hosts_near(self, node: str) -> frozenset[str]:
-        """Return the hosts to list first for ``?near``: only the node itself, as no round-trip times are known."""
-        if node in ("_agent", "_ip", self._node_name):
+    def _nodes_near(self, node: str) -> frozenset[str]:
+        """Return the nodes to list first for ``?near``: only the node itself, as no round-trip times are known."""
+        if node in ("_agent", "_ip", self._node.name):
             return self._own_hosts
         return frozenset([node] if node else [])
 
     @cached_property
     def _own_hosts(self) -> frozenset[str]:
-        hosts = {self._node_name, "localhost"}
+        hosts = {self._node.name, "localhost"}
         with suppress(OSError):  # A sandbox may forbid listing the network adapters.
             for adapter in ifaddr.get_adapters():
                 for ip in adapter.ips:
                     address, *_scope = (ip.ip,) if isinstance(ip.ip, str) else ip.ip
                     hosts.add(address)
         return frozenset(hosts)
-
-
-def default_node() -> str:
-    """The name of the agent's node, unless it is given one."""
-    return socket.gethostname().lower()
 
 
 def _without_body(request: Request, status: HTTPStatus) -> bytes:
@@ -303,14 +337,14 @@ def _list_key(path: Sequence[str]) -> ListKey:
     match path:
         case ["catalog", "services"]:
             return ListKey(ListKind.SERVICES)
-        case [api, "service", name] if api in _SERVICE_LISTS:
-            return ListKey(_SERVICE_LISTS[api], name.lower())
-        case ["health", "checks", name]:
-            return ListKey(ListKind.SERVICE_CHECKS, name.lower())
-        case ["catalog" | "health", "service"] | ["health", "checks"]:
-            raise ConsulRequestError("Missing service name")
+        case ["catalog", "nodes"]:
+            return ListKey(ListKind.NODES)
+        case [api, route, name] if (api, route) in _NAMED_LISTS:
+            return ListKey(_NAMED_LISTS[api, route], name.lower())
+        case [api, route] if (api, route) in _NAMED_LISTS:
+            raise ConsulRequestError(f"Missing {'node' if route.startswith('node') else 'service'} name")
         case ["health", "state", state] if state.lower() in _STATES:
-            return ListKey(_STATES[state.lower()])
+            return ListKey(ListKind.STATE, state.lower())
         case ["health", "state", *_]:
             raise ConsulRequestError("Missing or unknown check state: use any, passing, warning or critical")
         case ["session", *_]:

@@ -19,7 +19,7 @@ from twisted.python.failure import Failure
 from twisted.web.client import HTTP11ClientProtocol, Request  # type: ignore[attr-defined]
 from twisted.web.http_headers import Headers
 
-from twistedkv.client.discovery.checks.outcomes import FailedError, NoAnswerError
+from twistedkv.client.discovery.checks.outcomes import FailedError, NoAnswerError, OverloadedError
 from twistedkv.client.discovery.checks.targets import CheckTarget
 from twistedkv.client.discovery.checks.tcpprobe import MAX_ANSWER_BYTES, TcpProbe, tls_error
 from twistedkv.client.discovery.checks.tlscontexts import TLSContextCache
@@ -40,6 +40,7 @@ _FRAMING: Final = [
     re.compile(rb"(?i)\ncontent-length:[ \t]*\d{1,18}"),
     re.compile(rb"(?i)\ntransfer-encoding:[ \t]*chunked"),
 ]
+_TOO_MANY_REQUESTS: Final = 429
 _SWITCHING_PROTOCOLS: Final = 101  # This is the only 1xx status after which no other response follows.
 
 
@@ -190,6 +191,8 @@ class HttpProbe(TcpProbe):
     def _output(self, exchange: HttpExchange) -> str:
         note = " (to another host, not followed)" if exchange.location else ""
         output = self._sanitizer.of(exchange.status_line + note, bytes(exchange.body))
+        if exchange.status == _TOO_MANY_REQUESTS:
+            raise OverloadedError(output)
         if not 200 <= exchange.status < 400:
             raise FailedError(output)
         return output

@@ -12,7 +12,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 
 from twistedkv.client.discovery.checks.healthcheck import Check
-from twistedkv.client.discovery.checks.outcomes import CannotCheckError
+from twistedkv.client.discovery.checks.outcomes import CannotCheckError, OverloadedError
 from twistedkv.client.discovery.checks.runners import SharedCheckState
 from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.scheduling.reactor import Reactor
@@ -42,14 +42,16 @@ class HealthMonitor:
     Args:
         what: names the subject of the check in the log.
         in_task: whether the program's ``async`` functions are written for asyncio.
+        has_warnings: HTTP status 429 is a warning, as in Consul, and not a failure.
 
     Attributes:
         result: what :meth:`follow` has found. It is failing until the check has passed. It stays as it is during
             failures that do not count yet, and while this process cannot run the check.
     """
 
-    def __init__(self, check: Check, reactor: Reactor, what: str, in_task: bool) -> None:
+    def __init__(self, check: Check, reactor: Reactor, what: str, in_task: bool, has_warnings: bool = False) -> None:
         self._check = check
+        self._has_warnings = has_warnings
         self._what = what
         self._shared = SharedCheckState.of(reactor)
         self._runner = self._shared.runner(check, in_task)
@@ -96,7 +98,11 @@ class HealthMonitor:
         except CannotCheckError as error:
             self._could_not_run(str(error))
         except Exception as error:  # Catch more than OSError, because nothing that a target sends may end the checks.
-            self._failed(_described(error))
+            if self._has_warnings and isinstance(error, OverloadedError):
+                self._failures = 0
+                self._set(False, _described(error), is_warning=True)
+            else:
+                self._failed(_described(error))
         else:
             self._passed(output)
 
@@ -111,7 +117,7 @@ class HealthMonitor:
     def _failed(self, output: str) -> None:
         self._failures += 1
         counts = self._failures >= self._check.failures
-        if counts or not self.result.is_passing:
+        if counts or self._is_failing:
             self._set(False, output)
         if counts and not self._has_logged_failure:
             self._has_logged_failure = True
@@ -123,7 +129,7 @@ class HealthMonitor:
             )
 
     def _could_not_run(self, reason: str) -> None:
-        if not self.result.is_passing:
+        if self._is_failing:
             self._set(False, f"the check cannot be run: {reason}")
         if not self._has_logged_obstacle:
             self._has_logged_obstacle = True
@@ -134,10 +140,14 @@ class HealthMonitor:
                 reason=reason,
             )
 
-    def _set(self, is_passing: bool, output: str) -> None:
+    @property
+    def _is_failing(self) -> bool:
+        return not (self.result.is_passing or self.result.is_warning)
+
+    def _set(self, is_passing: bool, output: str, is_warning: bool = False) -> None:
         self.has_result = True
-        if is_passing != self.result.is_passing:
-            self.result = CheckResult(self.result.name, is_passing, output, datetime.now(UTC))
+        if (is_passing, is_warning) != (self.result.is_passing, self.result.is_warning):
+            self.result = CheckResult(self.result.name, is_passing, output, datetime.now(UTC), is_warning)
         elif output != self.result.output:
             self.result = replace(self.result, output=output)
 

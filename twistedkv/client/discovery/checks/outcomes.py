@@ -29,6 +29,10 @@ class FailedError(OSError):
     """The target of a health check has answered, but is unhealthy."""
 
 
+class OverloadedError(FailedError):
+    """The target of an HTTP check has answered with status 429."""
+
+
 class NoAnswerError(TimeoutError, builtins.TimeoutError):
     """A health check has timed out."""
 

@@ -41,7 +41,7 @@ class _Running:
     @property
     def result(self) -> CheckResult:
         if _is_active(self.trial):
-            return replace(self.monitor.result, is_passing=True, output="")
+            return replace(self.monitor.result, is_passing=True, is_warning=False, output="")
         return self.monitor.result
 
     def stop(self) -> None:
@@ -127,7 +127,7 @@ class HealthAggregator:
             if running.monitor.result.is_passing:
                 _cancel(running.trial)
         results = self._current()
-        if [result.is_passing for result in results] != [result.is_passing for result in self.results]:
+        if _verdicts(results) != _verdicts(self.results):
             self._publish(results)
         elif _faults(results) != _faults(self.results) and not _is_active(self._resting):
             self._resting = self._reactor.callLater(OUTPUT_INTERVAL_S, self._update)
@@ -152,6 +152,10 @@ class HealthAggregator:
     def _failed(self, failure: Failure) -> None:
         if not is_cancellation(failure):
             _log.failure("a check of {what} has ended", failure, what=self._what)
+
+
+def _verdicts(results: Sequence[CheckResult]) -> list[tuple[bool, bool]]:
+    return [(result.is_passing, result.is_warning) for result in results]
 
 
 def _faults(results: Sequence[CheckResult]) -> list[str]:

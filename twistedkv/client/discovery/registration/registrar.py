@@ -42,6 +42,8 @@ _log = Logger()
 class _Registrar(PersistentTask):
     """Keeps the keys of several :class:`RegistrationSpec` objects registered, with one lease."""
 
+    _retention_s = 0  # How long the retained keys of the specs remain after a crash; 0 if they have none.
+
     def __init__(self, channel: Channel, what: str, specs: Sequence[RegistrationSpec], ttl_s: int) -> None:
         super().__init__(channel, what)
         self._specs = specs
@@ -49,8 +51,9 @@ class _Registrar(PersistentTask):
         self._writer = RegistrationWriter(channel, ttl_s)
         self._is_running = False
         self._has_failed_to_leave = False
-        # The state of the registration to which each watched key belongs.
-        self._by_key: dict[bytes, RegistrationState] = {}
+        # The registrations to which each watched key belongs. Those at one address share a maintenance key.
+        self._by_key: dict[bytes, list[RegistrationState]] = {}
+        self._plain_watches = RegistrationWatches(channel, self._key_changed, self._changes_missed)
         self._key_watches = RegistrationWatches(channel, self._key_changed, self._changes_missed)
         self._status_watches = RegistrationWatches(channel, self._key_changed, self._changes_missed)
         self._watched: object = None  # The registrations and permissions for which the current watches were chosen.
@@ -73,7 +76,7 @@ class _Registrar(PersistentTask):
                 raise
 
     async def _persist(self) -> None:
-        self._writer = RegistrationWriter(self._channel, self._ttl_s)
+        self._writer = RegistrationWriter(self._channel, self._ttl_s, self._retention_s)
         self._has_failed_to_leave = False
         if any(spec.checks for spec in self._specs):
             await self.check_permission()
@@ -88,7 +91,7 @@ class _Registrar(PersistentTask):
         except CancelledError:
             raise
         except Exception:
-            self._writer.lease.abandon()  # The keys must not outlive their checks.
+            self._writer.abandon_leases()  # The keys must not outlive their checks.
             raise
         finally:
             self._halt()
@@ -151,8 +154,8 @@ class _Registrar(PersistentTask):
         self._is_running = False
         for state in self._writer.states.values():
             state.health.stop()
-        self._key_watches.follow(())
-        self._status_watches.follow(())
+        for watches in (self._plain_watches, self._key_watches, self._status_watches):
+            watches.follow(())
         self._watched = None
         if self._alarm is not None and self._alarm.active():
             self._alarm.cancel()
@@ -181,23 +184,34 @@ class _Registrar(PersistentTask):
     def _add(self, spec: RegistrationSpec) -> None:
         state = RegistrationState(spec, self._channel.reactor, self._in_task, self._state_changed)
         self._writer.states[spec.key] = state
-        self._by_key.update(dict.fromkeys((spec.key, *spec.status_keys), state))
+        self._index_keys(state)
         state.start()
+
+    def _index_keys(self, state: RegistrationState) -> None:
+        for key in (state.spec.key, *state.spec.status_keys):
+            self._by_key.setdefault(key, []).append(state)
 
     def _follow_keys(self) -> None:
         """Watch the keys of all registrations, as far as that is permitted."""
         states, permissions = self._writer.states, self._writer.permissions
-        watched = (list(states.values()), permissions.limits)
+        watched = ([(state, state.spec) for state in states.values()], permissions.limits)
         if watched == self._watched or not self._is_running:
             return
         self._watched = watched
-        self._by_key = {key: state for state in states.values() for key in (state.spec.key, *state.spec.status_keys)}
-        keys, status_keys = [], []
+        self._by_key = {}
+        for state in states.values():
+            self._index_keys(state)
+        plain_keys, keys, status_keys = [], [], []
         for service, specs in self._writer.specs_by_service().items():
-            if permissions.of(service) is not ServiceAccess.NONE:
-                keys.append([spec.key for spec in specs])
-            if service and permissions.of(service) is ServiceAccess.ALL:
+            if permissions.of(service) is ServiceAccess.NONE:
+                continue
+            if not service:  # A watch that these keys shared with the services would cover all keys in between.
+                plain_keys.append([key for spec in specs for key in (spec.key, *spec.status_keys)])
+                continue
+            keys.append([spec.key for spec in specs])
+            if permissions.of(service) is ServiceAccess.ALL:
                 status_keys.append([key for spec in specs for key in spec.status_keys])
+        self._plain_watches.follow(plain_keys)
         self._key_watches.follow(keys)
         self._status_watches.follow(status_keys)
 
@@ -206,14 +220,15 @@ class _Registrar(PersistentTask):
         self._wake_in(0)
 
     def _key_changed(self, key: bytes, revision: int) -> None:
-        state = self._by_key.get(key)
-        if state is not None and revision > state.revision:
-            self._writer.mark(state, revision)
-            self._wake_in(_REPAIR_PAUSE_S)
+        for state in self._by_key.get(key, ()):
+            if revision > state.revision:
+                self._writer.mark(state, revision)
+                self._wake_in(_REPAIR_PAUSE_S)
 
     def _changes_missed(self, keys: Iterable[bytes]) -> None:
-        for key in keys:
-            self._writer.invalidate(self._by_key[key])
+        for key in dict.fromkeys(keys):
+            for state in self._by_key[key]:
+                self._writer.invalidate(state)
         self._wake_in(_REPAIR_PAUSE_S)
 
     def _wake_in(self, delay_s: float) -> None:

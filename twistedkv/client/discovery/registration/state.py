@@ -7,6 +7,7 @@ they differ. So a write that is late or repeated does no harm, and none is based
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from enum import Enum, auto
@@ -14,9 +15,9 @@ from enum import Enum, auto
 from twisted.logger import Logger
 
 from twistedkv.client.discovery.checks import Check, Monitor
-from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.instances import SERVICES, Instance, InstanceIdentity
 from twistedkv.client.discovery.registration.health import HealthAggregator
-from twistedkv.client.discovery.statuses import HealthReport, maintenance_key, report_key
+from twistedkv.client.discovery.statuses import STATUSES, HealthReport, maintenance_keys, parse_entry
 from twistedkv.client.kv.txn import Key
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import PutRequest, RequestOp, TxnRequest, TxnResponse
@@ -31,12 +32,16 @@ class RegistrationSpec:
 
     Attributes:
         instance: None for a plain key, which has neither a report nor a maintenance.
+        retained_key: where to keep a copy of the report, or of a plain key's value, with the long lease.
+        must_share: leave the key and the report to another instance with the same address, if it has them.
     """
 
     key: bytes
     value: bytes
     checks: tuple[Check | Monitor, ...] = ()
     instance: Instance | None = None
+    retained_key: bytes = b""
+    must_share: bool = False
 
     @classmethod
     def of(cls, instance: Instance, checks: Sequence[Check | Monitor] = ()) -> RegistrationSpec:
@@ -50,9 +55,15 @@ class RegistrationSpec:
         return self.instance.service if self.instance else ""
 
     @property
+    def report_key(self) -> bytes:
+        """The key of an instance's report."""
+        return STATUSES + self.key.removeprefix(SERVICES)
+
+    @property
     def status_keys(self) -> tuple[bytes, ...]:
-        """Return the status and maintenance keys."""
-        return (report_key(self.instance), maintenance_key(self.instance)) if self.instance else ()
+        """The keys of the reports and of the maintenance."""
+        keys = (self.report_key, *maintenance_keys(self.instance)) if self.instance else ()
+        return (*keys, self.retained_key) if self.retained_key else keys
 
 
 class RegistrationPhase(Enum):
@@ -106,7 +117,26 @@ class RegistrationState:
 
     @property
     def _is_disabled(self) -> bool:
-        return self.spec.instance is not None and maintenance_key(self.spec.instance) in self._known
+        instance = self.spec.instance
+        if instance is None:
+            return False
+        named = {self._identity_in(key) for key in maintenance_keys(instance) if key in self._known}
+        return instance.identity in named or instance.identity.without_node in named
+
+    def is_displaced(self, own_leases: Container[int]) -> bool:
+        """Whether another instance with the same address has the key or the report, and is to keep them."""
+        if not self.spec.must_share or self.spec.instance is None:
+            return False
+        own, keys = self.spec.instance.identity, (self.spec.key, self.spec.report_key)
+        named = (
+            self._identity_in(key) for key in keys if key in self._known and self._known[key].lease not in own_leases
+        )
+        return any(other is not None and other != own and other.address == own.address for other in named)
+
+    def _identity_in(self, key: bytes) -> InstanceIdentity | None:
+        with suppress(ValueError):
+            return parse_entry(key, self._known[key].value).identity
+        return None
 
     def start(self) -> None:
         """Start the checks."""
@@ -115,10 +145,11 @@ class RegistrationState:
     def change(self, spec: RegistrationSpec) -> None:
         """Switch to another spec for the same key. An instance keeps its ``since``."""
         before = self.spec
-        if spec.instance == before.instance:
+        if spec.instance and spec.instance == before.instance:
             spec = replace(before, checks=spec.checks)
-        elif spec.instance and before.instance:
-            spec = RegistrationSpec.of(replace(spec.instance, since=before.instance.since), spec.checks)
+        elif spec.instance and before.instance and spec.instance.identity == before.instance.identity:
+            instance = replace(spec.instance, since=before.instance.since)
+            spec = replace(spec, instance=instance, value=instance.encoded())
         is_active = self.phase is RegistrationPhase.ACTIVE
         if spec != before or not is_active:
             self.spec, self.phase = spec, RegistrationPhase.ACTIVE
@@ -137,34 +168,58 @@ class RegistrationState:
     def log_if_taken(self, own_leases: Container[int]) -> None:
         """Log once that another program has registered the key."""
         is_taken = self.lease_of_key is not None and self.lease_of_key not in own_leases
-        if is_taken and not self._was_taken and self.phase is RegistrationPhase.ACTIVE:
+        is_news = not self._was_taken and self.phase is RegistrationPhase.ACTIVE
+        if is_taken and is_news and not self.is_displaced(own_leases):
             _log.info("another program has registered {what}; its key is left as it is", what=self._what)
         self._was_taken = is_taken
 
-    def operations(self, lease_id: int, own_leases: Container[int], has_status: bool) -> list[RequestOp]:
+    def operations(
+        self, lease_id: int, long_lease_id: int, own_leases: Container[int], has_status: bool
+    ) -> list[RequestOp]:
         """The operations that have to be written, if the keys are as they are known."""
-        key, instance = self.spec.key, self.spec.instance
+        key, instance, report_key = self.spec.key, self.spec.instance, self.spec.report_key
         found = self._known.get(key)
         is_taken = found is not None and found.lease not in own_leases and not (self.must_overwrite and self.is_wanted)
+        is_taken = is_taken or self.is_displaced(own_leases)
         operations = []
         if found is not None and not is_taken and not self.is_wanted:
             operations.append(Key(key).delete())
         elif self.is_wanted and not is_taken and not self._has_put(lease_id):
             operations.append(_put(key, self.spec.value, lease_id))
-        if instance is None or not has_status:
+        if not has_status:
             return operations
+        if instance is None:
+            return operations if is_taken else operations + self._retain(lambda: self.spec.value, long_lease_id)
 
-        report = self._known.get(report_key(instance))
+        report = self._known.get(report_key)
         is_own = report is not None and report.lease in own_leases
+        is_active = self.phase is RegistrationPhase.ACTIVE
+        current = HealthReport(instance, self.health.results, not is_active)
+        # The program that has the key also owns the report.
+        may_report = not is_taken and (report is None or is_own or self.is_wanted)
+        retaining = []
+        if may_report or not is_active:
+            retaining = self._retain(replace(current, is_retained=True).encoded, long_lease_id)
+        operations += retaining
         # The key is deleted together with a report that says so. Otherwise, readers would keep it after an outage.
         if is_taken or (self.phase is RegistrationPhase.GONE and found is None):
             if is_own:
-                operations.append(Key(report_key(instance)).delete())
-        elif report is None or is_own or self.is_wanted:  # The program that has the key also owns the report.
-            value = HealthReport(instance, self.health.results, self.phase is not RegistrationPhase.ACTIVE).encoded()
-            if report is None or report.value != value or report.lease != lease_id:
-                operations.append(_put(report_key(instance), value, lease_id))
+                operations.append(Key(report_key).delete())
+        elif may_report and (retaining or not self._holds(report_key, current.encoded(), lease_id)):
+            operations.append(_put(report_key, current.encoded(), lease_id))
         return operations
+
+    def _retain(self, value_of: Callable[[], bytes], lease_id: int) -> list[RequestOp]:
+        """The operations for the retained key, which exists while the registration is active."""
+        key = self.spec.retained_key
+        if not key or self.phase is not RegistrationPhase.ACTIVE:
+            return [Key(key).delete()] if key in self._known else []
+        value = value_of()
+        return [] if self._holds(key, value, lease_id) else [_put(key, value, lease_id)]
+
+    def _holds(self, key: bytes, value: bytes, lease_id: int) -> bool:
+        pair = self._known.get(key)
+        return pair is not None and (pair.value, pair.lease) == (value, lease_id)
 
     def request(self, operations: Sequence[RequestOp], has_status: bool) -> TxnRequest:
         """The transaction for these operations. Pass its response to :meth:`answered`."""

@@ -28,11 +28,12 @@ from twistedkv.pb.methods import LEASE_REVOKE, TXN
 from twistedkv.pb.rpc_pb2 import LeaseRevokeRequest, RequestOp, TxnRequest
 from twistedkv.scheduling.slices import in_slices
 
-# The most registrations in one transaction. With three operations for each, this stays below the default --max-txn-ops
-# of 128.
+# The most registrations in one transaction. With five comparisons for each, this stays below the default
+# --max-txn-ops of 128.
 _MAX_BATCH: Final = 100
 _MAX_WRITTEN: Final = 1_000  # The most registrations in concurrent transactions.
 _ANY_REVISION: Final = 1 << 63  # This is later than any known revision.
+_LONG_LEASE_RENEWAL_S: Final = 10
 
 
 class _SharedLease(Lease):
@@ -40,6 +41,12 @@ class _SharedLease(Lease):
         """Stop renewing the lease, but do not revoke it, so that its keys stay until they have another one."""
         if self._keeping is not None:
             self._keeping.cancel()
+
+
+class _LongLease(_SharedLease):
+    """A lease that is renewed so often that it remains for nearly its whole TTL after a crash."""
+
+    _max_renewal_interval_s = _LONG_LEASE_RENEWAL_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,12 +58,16 @@ class _Write:
 class RegistrationWriter:
     """Brings the keys in the cluster into the state that their registrations ask for.
 
+    Args:
+        retention_s: how long retained keys remain at least if this program crashes.
+
     Attributes:
         states: the state of each registration, by key.
         lease: the current one. It is replaced when it may have expired, and the keys move to the new one.
+        retired_leases: earlier long leases, which are revoked when the retained keys have moved to the current one.
     """
 
-    def __init__(self, channel: Channel, ttl_s: int) -> None:
+    def __init__(self, channel: Channel, ttl_s: int, retention_s: int = 0) -> None:
         self._channel = channel
         self._lock = DeferredLock()
         self._due: dict[RegistrationState, None] = {}  # The dictionary serves as an ordered set.
@@ -65,6 +76,9 @@ class RegistrationWriter:
         self.states: dict[bytes, RegistrationState] = {}
         self.permissions = RegistrationPermissions(channel)
         self.lease = _SharedLease(channel, ttl_s)
+        self.retired_leases: set[int] = set()
+        self._retention_s = retention_s
+        self._long_lease = _LongLease(channel, retention_s + _LONG_LEASE_RENEWAL_S)
 
     @property
     def may_have_keys(self) -> bool:
@@ -80,6 +94,11 @@ class RegistrationWriter:
     def inherit(self, lease_id: int) -> None:
         """Treat the keys of an earlier process's lease as our own, so that they are corrected before it expires."""
         self._own_leases.add(lease_id)
+
+    def displaced(self) -> list[RegistrationSpec]:
+        """The specs whose keys another instance with the same address has."""
+        active = (state for state in self.states.values() if state.phase is RegistrationPhase.ACTIVE)
+        return [state.spec for state in active if state.is_displaced(self._own_leases)]
 
     def specs_by_service(self) -> dict[str, list[RegistrationSpec]]:
         """The specs of all registrations, by service."""
@@ -114,17 +133,37 @@ class RegistrationWriter:
                     break
                 await self._write(batch)
             self._forget_unused()
+            await self._revoke(self.retired_leases)
         if self.states and all(self._access(state) is ServiceAccess.NONE for state in self.states.values()):
             raise registration_denied(state.spec for state in self.states.values())
 
     async def revoke(self) -> None:
         """Delete all keys that have one of our leases."""
         self.lease.abandon()
-        for lease_id in sorted(self._own_leases):
+        await self._revoke(self._own_leases)
+
+    async def revoke_retained(self) -> None:
+        """Delete the retained keys, and leave the others to expire."""
+        self.abandon_leases()
+        await self._revoke(self.retired_leases)
+
+    def abandon_leases(self) -> None:
+        """Stop renewing both leases. The next write gets new ones."""
+        self.lease.abandon()
+        self._retire_long_lease()
+
+    def _retire_long_lease(self) -> None:
+        self._long_lease.abandon()
+        if self._long_lease.id:
+            self.retired_leases.add(self._long_lease.id)
+            self._long_lease = _LongLease(self._channel, self._long_lease.ttl_s)
+
+    async def _revoke(self, lease_ids: set[int]) -> None:
+        for lease_id in sorted(lease_ids):
             # A lease with a key that may no longer be written cannot be revoked, and expires.
             with suppress(LeaseNotFoundError, PermissionDeniedError):
                 await self._channel.unary(LEASE_REVOKE, LeaseRevokeRequest(ID=lease_id))
-            self._own_leases.discard(lease_id)
+            lease_ids.discard(lease_id)
 
     def revoke_in_background(self) -> None:
         """Revoke the remaining leases as soon as a server responds, so that the keys do not stay for a whole TTL."""
@@ -166,7 +205,8 @@ class RegistrationWriter:
         return batch
 
     def _operations(self, state: RegistrationState) -> list[RequestOp]:
-        return state.operations(self.lease.id, self._own_leases, self._access(state) is ServiceAccess.ALL)
+        has_status = self._access(state) is ServiceAccess.ALL
+        return state.operations(self.lease.id, self._long_lease.id, self._own_leases, has_status)
 
     def _prepare(self, state: RegistrationState, operations: Sequence[RequestOp]) -> _Write:
         self._heard.pop(state, None)
@@ -181,6 +221,9 @@ class RegistrationWriter:
 
     async def _replace_lease(self) -> None:
         self.lease.abandon()
+        if self._retention_s and not self._long_lease.is_alive:
+            self._retire_long_lease()
+            await self._long_lease.grant()
         self.lease = _SharedLease(self._channel, self.lease.ttl_s)
         await self.lease.grant()
         self._own_leases.add(self.lease.id)
@@ -190,12 +233,12 @@ class RegistrationWriter:
         try:
             await self._send_all(batch)
         except LeaseNotFoundError:  # Somebody has revoked the lease, or a backup was restored.
-            self.lease.abandon()
+            self.abandon_leases()
         except PermissionDeniedError:
             if not await self._probe_permissions({write.state.spec.service for write in batch}):
                 if any(self.lease.id in state.leases for state in self.states.values()):
                     # A put needs the permission for all keys of its lease, so the fault is with another service.
-                    self.lease.abandon()
+                    self.abandon_leases()
                 raise
         except (NoSpaceError, QuotaExceededError):
             await self._delete_only()
@@ -246,7 +289,7 @@ class RegistrationWriter:
                 continue
             self.invalidate(state)
             if self._access(state) is not ServiceAccess.ALL and self.lease.id in state.leases:
-                self.lease.abandon()  # The lease would keep keys alive that can no longer be corrected.
+                self.abandon_leases()  # The leases would keep keys alive that can no longer be corrected.
             if self._access(state) is ServiceAccess.NO_STATUS:
                 state.forget_status()
         if not self.lease.is_alive:

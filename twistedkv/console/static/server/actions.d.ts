@@ -180,10 +180,13 @@ declare namespace server {
   type Instance = Dated & { service: string; address: string; tags: string[] };
   type ServiceChange = Instance & { change: "came" | "changed" | "went" };
   type InstanceStatus = Instance & {
-    state: "passing" | "failing" | "maintenance" | "leaving";
+    state: "passing" | "warning" | "failing" | "maintenance" | "leaving";
     stateTime: number;
     output: string;
     isRegistered: boolean;
+    node: string;
+    id: string;
+    isNodeDown: boolean;
     meta: Record<string, string>;
     weight: number;
   };

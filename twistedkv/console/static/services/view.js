@@ -27,7 +27,8 @@ const CHANGES = 20;
 const COLUMNS = { place: "Address", state: "State", labels: "Tags and details", number: "Since" }; // by their classes
 const BADGES = { came: "good", changed: "", went: "danger" };
 const CHANGE_LABELS = { came: "registered", changed: "changed", went: "deregistered" };
-const STATES = { failing: "danger", maintenance: "warning", leaving: "", passing: "good" }; // the most urgent first
+// The most urgent state comes first.
+const STATES = { failing: "danger", warning: "warning", maintenance: "warning", leaving: "", passing: "good" };
 
 const NO_SERVICES = html`<p>No service is registered. This command keeps an instance of <code>web</code> registered for
     as long as it runs:</p>
@@ -38,12 +39,13 @@ const REFUSED = html`You do not have permission to read <code>services/</code>. 
 /** A password that was put below services/ may look like the name of a host. @param {server.Instance} instance */
 function addressLink({ name, address }) {
   const link = html`<a class="address" href=${addressOf(name)}>${address}</a>`;
-  return atob(name).includes(`/${address}`) ? link : html`<${Secret} name=${name}>${link}<//>`;
+  const isInName = ["/", "+"].some((before) => atob(name).includes(before + address));
+  return isInName ? link : html`<${Secret} name=${name}>${link}<//>`;
 }
 
 /** Instances that need attention come first, and so do their services. @param {server.InstanceStatus} instance */
 function urgencyOf({ state }) {
-  return state === "leaving" || state === "passing" ? 2 : Object.keys(STATES).indexOf(state);
+  return state === "leaving" || state === "passing" ? 3 : Object.keys(STATES).indexOf(state);
 }
 
 /** @param {number} time in seconds since 1970 */
@@ -53,11 +55,13 @@ function ageLabel(time) {
 }
 
 /** @param {server.InstanceStatus} instance */
-function labelsOf({ tags, meta, weight }) {
+function labelsOf({ tags, meta, weight, node, id }) {
   const notes = Object.entries(meta).map(([name, value]) => `${name}=${value}`);
+  if (node) notes.unshift(`${id} on ${node}`);
   if (weight !== 1) notes.push(`weight ${weight}`);
-  return html`${tags.map((tag) => html`<span class="badge">${tag}</span>${" "}`)}
-    ${notes.length > 0 && html`<span class="meta muted">${notes.join(", ")}</span>`}`;
+  const isolated = notes.map((note, at) => html`${at > 0 && ", "}<bdi>${note}</bdi>`);
+  return html`${tags.map((tag) => html`<span class="badge tag">${tag}</span>${" "}`)}
+    ${notes.length > 0 && html`<span class="meta muted">${isolated}</span>`}`;
 }
 
 /** All that does not fit into the row of an instance. @param {server.InstanceStatus} instance */
@@ -66,6 +70,10 @@ function detailsOf(instance) {
   return html`<tr class="details"><td colspan="5">
     ${labelsOf(instance)}
     ${!isRegistered && html`<p>This instance is not registered; only its maintenance flag remains.</p>`}
+    ${
+      instance.isNodeDown &&
+      html`<p>If the machine will not return, remove it with <code>tkv service forget</code>.</p>`
+    }
     ${output && html`<pre class="value" tabindex="0">${output}</pre>`}
   </td></tr>`;
 }
@@ -82,8 +90,8 @@ function changeMaintenance({ service, address, state }, isLast) {
   }
   return confirm({
     title: `Put ${service} ${address} into maintenance?`,
-    content: html`<p>The instance receives no requests until it is enabled, even if it restarts. Its program and checks
-        keep running.</p>
+    content: html`<p>No instance at this address receives requests until it is enabled, even if it restarts. Programs
+        and checks keep running.</p>
       ${isLast && html`<p class="error">This is the last passing instance, so ${service} will be down.</p>`}
       <label>Reason<input name="reason" placeholder="optional" autofocus /></label>`,
     action: "Disable",
@@ -94,20 +102,22 @@ function changeMaintenance({ service, address, state }, isLast) {
 /** @param {{instance: server.InstanceStatus, passing: number, rights: KeyRights}} properties */
 function Row({ instance, passing, rights }) {
   const [isOpen, setOpen] = useState(false);
-  const { service, address, state, stateTime, revision, output, tags, meta, weight, isRegistered } = instance;
-  const hasDetails = Boolean(output) || !isRegistered || tags.length + Object.keys(meta).length > 0 || weight !== 1;
+  const { service, address, state, stateTime, revision, output, tags, meta, weight, isRegistered, node } = instance;
+  const hasDetails =
+    Boolean(output || node) || !isRegistered || tags.length + Object.keys(meta).length > 0 || weight !== 1;
   const time = (state !== "passing" && stateTime) || instance.time;
+  const folded = state === "maintenance" ? "reason" : "check output";
   const mayChange = rights.mayChange(fromText(`service-status/${service}/${address}/maintenance`));
   return html`<tr class="instance ${state}">
       <td class="place">${addressLink(instance)}</td>
-      <td class="state"><span class="badge ${STATES[state]}">${state}</span></td>
+      <td class="state"><span class="badge ${STATES[state]}">${instance.isNodeDown ? "node down" : state}</span></td>
       <td class="labels">
         ${
           hasDetails &&
           html`<button class="quiet" aria-expanded=${isOpen} aria-label="Details" title="Details"
             onClick=${() => setOpen(!isOpen)}>${icon("next")}</button>`
         }
-        ${output && html`<span class="folded">${state === "maintenance" ? "reason" : "check output"}</span> `}
+        ${output && !instance.isNodeDown && html`<span class="folded">${folded}</span> `}
         ${labelsOf(instance)}
       </td>
       <td class="number muted" title=${time ? `since ${clockLabel(time)}` : undefined}>
@@ -150,8 +160,8 @@ function Service({ name, instances, passing, rights }) {
           <th scope="col" class="change"><span class="visually-hidden">Maintenance</span></th>
         </tr></thead>
         <tbody>${shown.map(
-          (each) => html`<${Row} key="${each.service} ${each.address}" instance=${each} passing=${passing}
-            rights=${rights} />`,
+          (each) => html`<${Row} key="${each.service} ${each.address} ${each.node} ${each.id}" instance=${each}
+            passing=${passing} rights=${rights} />`,
         )}</tbody>
       </table>
       ${pages}
@@ -210,9 +220,9 @@ export function View() {
   useShortcut("/", "Search services", () => search.current?.select());
   const { instances = [], malformed = [] } = answer ?? {};
   const text = filter.trim().toLowerCase();
-  /** @param {server.Instance & {state?: string}} each */
+  /** @param {server.Instance & {state?: string, node?: string}} each */
   const matches = (each) =>
-    [each.service, each.address, each.state, ...each.tags].join(" ").toLowerCase().includes(text);
+    [each.service, each.address, each.state, each.node, ...each.tags].join(" ").toLowerCase().includes(text);
   const found = instances.filter(matches).sort((a, b) => urgencyOf(a) - urgencyOf(b));
   /** @type {Map<string, number>} */
   const passing = new Map();
