@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import partial
 from typing import Final
 
 from twisted.internet.defer import Deferred
@@ -212,9 +213,9 @@ class Catalog(PersistentTask):
             await self._read()
             prefixes = [self._listed, self._reported] if self._has_statuses else [self._listed]
             # The nodes have a separate watch. If it were merged, each change would wait for the progress of that watch.
-            groups = [prefixes, [NODES]] if self._has_nodes else [prefixes]
+            start = partial(MergedWatch, self._channel, revision=self._revision, on_events=self._apply)
             with ExitStack() as stack:
-                watches = [MergedWatch(self._channel, group, self._revision, self._apply) for group in groups]
+                watches = [start(prefixes), start([NODES], is_quiet=True)] if self._has_nodes else [start(prefixes)]
                 await self._follow(*map(stack.enter_context, watches))
         except CompactedError:  # This is also raised if a backup was restored, which lacks the latest registrations.
             self._outages.interrupt()

@@ -29,17 +29,23 @@ class MergedWatch:
     Args:
         revision: the events begin after this one.
         on_events: gets the events of one or more whole revisions.
+        is_quiet: do not log outages, because another watch does.
     """
 
     def __init__(
-        self, channel: Channel, prefixes: Sequence[bytes], revision: int, on_events: Callable[[list[Event]], None]
+        self,
+        channel: Channel,
+        prefixes: Sequence[bytes],
+        revision: int,
+        on_events: Callable[[list[Event]], None],
+        is_quiet: bool = False,
     ) -> None:
         self._clock = channel.reactor
         self._on_events = on_events
         self._watchers: list[Watcher] = []
         for start, end in map(prefix_range, prefixes):
             request = WatchCreateRequest(key=start, range_end=end, start_revision=revision + 1)
-            self._watchers.append(Watcher(channel, request, is_quiet=bool(self._watchers)))
+            self._watchers.append(Watcher(channel, request, is_quiet=is_quiet or bool(self._watchers)))
         self._held: list[Event] = []
         # The watchers that were asked for their progress and have not responded since.
         self._asked: set[Watcher] = set()

@@ -19,13 +19,15 @@ from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.keys import prefix_range
-from twistedkv.pb.methods import DELETE_RANGE, TXN
-from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, TxnRequest
+from twistedkv.pb.methods import TXN
+from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
+from twistedkv.scheduling.slices import in_slices
 
 NODES: Final = b"consul/nodes/"
 AGENTS: Final = b"consul/agents/"  # Below this prefix, each agent stores what only it may read.
 
 _RETAINED: Final = b"/retained"
+_MAX_DELETIONS: Final = 100  # One transaction stays below the default --max-txn-ops of 128.
 
 
 def node_keys(node: str) -> tuple[bytes, bytes]:
@@ -54,19 +56,16 @@ def retained_ranges(node: str, services: Iterable[str]) -> list[tuple[bytes, byt
 
 
 async def forget_node(channel: Channel, node: str) -> bool:
-    """Delete the retained keys of a node, and return whether there were any. A running agent writes them again."""
+    """Delete the retained keys of a node, and return whether it is known. A running agent writes them again."""
     services = (status.instance.service for status in await read_statuses(channel) if status.instance.node == node)
-    deleted = 0
-    for start, end in retained_ranges(node, services):
-        deleted += (await channel.unary(DELETE_RANGE, DeleteRangeRequest(key=start, range_end=end))).deleted
-    key = Key(node_keys(node)[1])
-    try:
-        is_listed = (await channel.unary(TXN, TxnRequest(compare=[key.exists]))).succeeded
-    except PermissionDeniedError:  # This user cannot see the keys of nodes at all.
-        is_listed = False
-    if is_listed:
-        await channel.unary(DELETE_RANGE, DeleteRangeRequest(key=key.name))
-    return is_listed or deleted > 0
+    ranges, key = retained_ranges(node, services), Key(node_keys(node)[1])
+    with suppress(PermissionDeniedError):  # This user may not see the keys of nodes at all.
+        if (await channel.unary(TXN, TxnRequest(compare=[key.exists]))).succeeded:
+            ranges.insert(0, (key.name, b""))
+    deletions = [RequestOp(request_delete_range=DeleteRangeRequest(key=start, range_end=end)) for start, end in ranges]
+    for batch in in_slices(deletions, _MAX_DELETIONS):
+        await channel.unary(TXN, TxnRequest(success=batch))
+    return bool(deletions)
 
 
 def _retained_prefix(service: str, node: str) -> bytes:

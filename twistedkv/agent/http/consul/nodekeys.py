@@ -8,6 +8,8 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final
 
+from twisted.internet.defer import Deferred
+
 from twistedkv.agent.messages import say
 from twistedkv.agent.nodes import NODE_MAINTENANCE, Node
 from twistedkv.client.discovery.checks import Check, Monitor
@@ -20,6 +22,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.scheduling.deferreds import all_of
 
 LEASE_TTL_S: Final = 10
 DEFAULT_RETENTION_S: Final = 72 * 3600  # Consul keeps a dead node for as long.
@@ -74,8 +77,8 @@ class NodeRegistrations(RegistrationSet):
         else:
             advice = f"grant this user readwrite for the prefix {alive.decode().removesuffix('alive')}, and restart"
             say(f"other agents list this node only while it has services; to change that, {advice}")
-        for start, end in ranges:
-            self._earlier_leases |= await self._leases_in(start, end)
+        found = await all_of([Deferred.fromCoroutine(self._leases_in(start, end)) for start, end in ranges])
+        self._earlier_leases = set().union(*found)
         if remaining is not None:
             leases = await self._leases_in(STATUSES + remaining.identity.path)
             for lease_id in leases or await self._leases_in(report_key(remaining)):
