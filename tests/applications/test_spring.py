@@ -79,7 +79,7 @@ class SpringTests(AgentCase):
         # Spring registers only once, so the agents have to remember the instances after their leases have expired.
         for agent in agents:
             agent.kill()
-        self.expect_listed("any")
+        self.expect_listed("failing", orders, billing)
         start_agents()
         expect_both_healthy()
 

@@ -43,14 +43,11 @@ class RegistrationCase(AgentCase):
 
     def stop(self):
         self.running.remove(self.registry)
-        self.run_now(self.registry.__aexit__())
+        self.run_now(self.registry.leave())
 
     def kill(self):
-        """End the agent without revoking any lease."""
-        writer = self.registry._registrations._writer
-        writer.abandon_leases()
-        writer.retired_leases.clear()
-        self.stop()
+        self.running.remove(self.registry)
+        self.run_now(self.registry.__aexit__())
 
     def begin_put(self, target, body=None, **options):
         return self.send(f"agent/{target}", "PUT", body=b"" if body is None else json.dumps(body).encode(), **options)

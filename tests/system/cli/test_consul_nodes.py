@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import subprocess
+import sys
 from typing import Any
 
 from tests.support.released.program import EarlierTkv
 from tests.support.servers import production
 from tests.support.servers.cluster import until
 from tests.support.servers.consul import program
-from tests.support.servers.processes import TwistedkvProcess, free_ports
+from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
 from tests.support.servers.prometheus import PrometheusProcess
 from tests.support.servers.serving import HOST, ServeCase, request
 
@@ -69,7 +70,7 @@ class DeadMachineTests(NodeCase):
         self.expect(ports["n1"], {})
 
     def test_permissions_of_release_1_1(self) -> None:
-        """They do not cover the keys of nodes, or another agent's definitions."""
+        """They suffice to show a node as dead after a kill or an error, to remove it, and to let it leave."""
         self.leave_out(production.AUTHENTICATION)
         (self.server,) = self.start(TwistedkvProcess, options=["--bcrypt-cost=4"], plaintext=True)
         lines = ["user add root:r", "user grant-role root root"]
@@ -85,11 +86,22 @@ class DeadMachineTests(NodeCase):
             self.tell(port, "service/register", {"Name": "web", "Check": {"TTL": "1h", "Status": "passing"}})
         self.kill_agent()
         self.expect(first, {("n1", "web"): [], ("n2", "web"): ["serfHealth"]})
+        self.serve_until_error(
+            "--consul-register", "--node=n2", f"--advertise-address={HOST}", "--user=n2:a", "--consul-kv=denied/"
+        )
+        self.expect(first, {("n1", "web"): [], ("n2", "web"): ["serfHealth"]})
         self.assertEqual([each["Node"] for each in request(first, "/v1/catalog/nodes").json], ["n1", "n2"])
         self.tell(first, "force-leave/n2")
         self.expect(first, {("n1", "web"): []})
         self.serve_node("n2", HOST, "--user=n2:a")
         self.expect(first, {("n1", "web"): [], ("n2", "web"): []})
+        self.serving.terminate()
+        self.expect(first, {("n1", "web"): []})
+
+    def serve_until_error(self, *options: str) -> None:
+        command = [sys.executable, "-m", "twistedkv.cli", "service", "serve", f"--http={HOST}:{self.port}", *options]
+        ended = subprocess.run(command, env=self.environment(), capture_output=True, timeout=HANG_S, check=False)
+        self.assertEqual((ended.returncode, b"denied/" in ended.stderr), (1, True), ended.stderr)
 
 
 class ReleaseTests(NodeCase):

@@ -93,9 +93,8 @@ async def forget(channel: Channel, node: str) -> None:
     whose agent starts again returns with its services. To prevent that, also delete the prefix consul/agents/NODE/.
     """
     node = printable(node.lower().encode(errors="replace"))
-    with reading_instances():
-        if not await forget_node(channel, node):
-            raise CommandError(f"there is no node {node}; `tkv service list` shows the nodes of instances")
+    if not await forget_node(channel, node):
+        raise CommandError(f"there is no node {node}; `tkv service list` shows the nodes of instances")
     show(None, [f"{node} is removed, unless its agent is running"], {"node": node})
 
 

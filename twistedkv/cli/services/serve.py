@@ -248,6 +248,8 @@ async def serve(
             reason = getattr(error.socketError, "strerror", error.socketError)
             raise CommandError(f"cannot listen on {address}: {reason}", ExitStatus.IO) from None
         await run_until(Deferred.fromCoroutine(follow()), Deferred.fromCoroutine(signals.until_stop(None)))
+        if registry is not None:  # After an error, the node stays in the catalog as dead.
+            await registry.leave()
 
 
 def _check_http_options(http: tuple[str, int] | None, http_options: _HTTPOptions) -> None:

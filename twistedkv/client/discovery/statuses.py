@@ -193,7 +193,7 @@ class Status:
 
     @property
     def output(self) -> str:
-        """Why the instance gets no requests: its node, the reason for its maintenance, or its checks' output."""
+        """Why the instance gets no requests: its node is down, its maintenance's reason, or its checks' output."""
         if self.is_node_down:
             return f"the node {self.instance.node} is down"
         if self.maintenance is not None:

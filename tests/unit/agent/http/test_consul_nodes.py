@@ -85,6 +85,25 @@ class SharedAddressTests(NodeCase):
         self.assertEqual(self.listed(), [("10.0.0.9", "web:10.0.0.9:80"), ("n1", "a")])
         self.assertEqual(self.keys("services/")[PLAIN].value, b"10.0.0.9:80")
 
+    def test_restart_leaves_no_key_under_an_earlier_name(self):
+        for name in "ba":  # The next process gives the key of the address to the other instance.
+            self.register(ID=name, Check=PASSING)
+        self.stop()
+        self.start()
+        self.tell("check/fail/service:a")
+        self.assertEqual((self.ids(), len(self.keys("services/"))), (["b"], 1))
+
+    def test_restart_leaves_no_gap_at_an_address_of_another_agent(self):
+        self.register()
+        self.start(N2)
+        self.register(Address="10.0.0.9")
+        self.kill()
+        states = []
+        self.catalog.subscribe(lambda changes: states.extend(s and s.state for i, s in changes.items() if i.service))
+        self.start(N2)
+        self.cluster.advance(2 * LEASE_TTL_S)
+        self.assertEqual(set(states), {"passing"})
+
     def test_health_is_that_of_each_instance(self):
         self.register(Check=PASSING)
         self.register(ID="b", Check=PASSING)
@@ -133,6 +152,8 @@ class NodeTests(NodeCase):
         self.assertEqual(list(self.get("catalog/node/N2").json["Services"]), ["a", "b"])
         self.assertEqual([each["ID"] for each in self.get("catalog/node-services/n2").json["Services"]], ["a", "b"])
         self.assertEqual(self.checks("node/n2"), [("n2", "serfHealth", "passing"), ("n2", "service:a", "passing")])
+        node = self.get("catalog/node/n2").json
+        self.assertEqual([self.get(f"catalog/node/{node['Node']['ID'][:n]}").json for n in (8, 36)], [node, node])
         self.assertEqual([self.get(f"{each}/node/none").json for each in ("catalog", "health")], [None, []])
 
     def test_node_without_services(self):
@@ -165,6 +186,8 @@ class NodeTests(NodeCase):
         self.cluster.advance(1)
         self.start()
         self.assertEqual(self.listed(""), [("n1", "a")])
+        self.stop()
+        self.start()
         self.cluster.advance(2 * LEASE_TTL_S)
         self.assertEqual({key: pair.create_revision for key, pair in self.keys("services/").items()}, {PLAIN: created})
 

@@ -13,6 +13,7 @@ from twistedkv.agent.http.consul import pending, registry
 from twistedkv.agent.http.consul.nodekeys import LEASE_TTL_S
 from twistedkv.agent.http.consul.registry import AgentRegistry
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES
+from twistedkv.client.concurrency.lease import keep_alive
 from twistedkv.pb.methods import TXN
 from twistedkv.protocols.rpc import ServerMethod
 
@@ -273,6 +274,17 @@ class RestartTests(RegistrationCase):
         self.assertEqual(self.ids(), ["a"])
         self.start()
         self.assertEqual((self.ids(), self.statuses()), ([], {"service:a": "critical"}))
+
+    def test_expired_ttl_stays_critical_although_its_lease_was_extended(self):
+        self.register(Check=PASSING)
+        self.cluster.advance(25)
+        (stored,) = self.keys("consul/agents/n1/checks/").values()
+        self.run_now(anext(renewals := keep_alive(self.channel(), stored.lease)))  # A new leader has this effect.
+        self.run_now(renewals.aclose())
+        self.cluster.advance(7)
+        self.kill()
+        self.start()
+        self.assertEqual(self.statuses(), {"service:a": "critical"})
 
     def test_failure_of_a_ttl_check_outlasts_a_restart(self):
         self.register(Check=PASSING)

@@ -56,6 +56,7 @@ _SERVICE: Final = dict.fromkeys(("Kind", "ID", "Address"), str) | {
     "Weights": {"Passing": int, "Warning": int},
     "EnableTagOverride": bool,
     "Connect": {"Native": bool},
+    "Proxy": {"DestinationServiceName": str, "DestinationServiceID": str},
 }
 _CHECK_TEXTS: Final = ("Node", "CheckID", "Name", "Status", "Notes", "Output", "ServiceID", "ServiceName", "Type")
 _CHECK: Final = dict.fromkeys(_CHECK_TEXTS, str) | {"ServiceTags": list}
@@ -170,7 +171,7 @@ class _Parser:
         path = [_text(part) for part in _PART.findall(selector)] if selector[0].isalpha() else [selector]
         is_negated = is_negated or operator == "!="
         # As in Consul, a key that a map lacks equals nothing and contains nothing, but any pattern holds for it.
-        if_missing = is_negated or operator == "matches"
+        if_missing = not is_negated if operator == "is" else is_negated or operator == "matches"
 
         def follow(schema: Any, names: Sequence[str]) -> _Test:
             if not names:
@@ -256,10 +257,12 @@ def _text(token: str) -> str:
     def unescaped(escape: re.Match[str]) -> str:
         if escape[0] == "\\":
             raise ValueError(f"{token} has an unknown escape sequence; put a pattern into backquotes")
-        return escape[0].encode().decode("unicode_escape")
+        character = escape[0].encode().decode("unicode_escape")
+        return character if escape[0][1] in "uU" else character.encode("latin-1").decode(errors="surrogateescape")
 
     if token.startswith('"'):
-        return _ESCAPE.sub(unescaped, token[1:-1])
+        # Hexadecimal and octal escape sequences are bytes of UTF-8.
+        return _ESCAPE.sub(unescaped, token[1:-1]).encode(errors="surrogateescape").decode()
     return token[1:-1] if token.startswith("`") else token
 
 

@@ -19,7 +19,7 @@ from twistedkv.client.discovery.registration import RegistrationSet, Registratio
 from twistedkv.client.discovery.registration.access import RegistrationPermissions
 from twistedkv.client.discovery.statuses import STATUSES, CheckResult, HealthReport, report_key
 from twistedkv.client.transport.channel import Channel
-from twistedkv.errors import PermissionDeniedError
+from twistedkv.errors import KVError, PermissionDeniedError
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.scheduling.deferreds import all_of
@@ -31,8 +31,7 @@ DEFAULT_RETENTION_S: Final = 72 * 3600  # Consul keeps a dead node for as long.
 class NodeRegistrations(RegistrationSet):
     """Keeps a node and its instances registered.
 
-    At the end of the block, the retained keys are deleted, so the node leaves as a stopped agent of Consul does. The
-    other keys are left to expire, because applications keep running while the agent restarts.
+    At the end of the block, the keys are left to expire, because applications keep running while the agent restarts.
 
     Args:
         retention_s: how long the node remains in the catalog if this agent dies.
@@ -83,14 +82,23 @@ class NodeRegistrations(RegistrationSet):
             leases = await self._leases_in(STATUSES + remaining.identity.path)
             for lease_id in leases or await self._leases_in(report_key(remaining)):
                 self._writer.inherit(lease_id)
+                if remaining.node:  # An instance may now get another key, and its earlier one would stay passing.
+                    self._earlier_leases.add(lease_id)
 
     def publish(self, specs: Sequence[RegistrationSpec], maintenance: str | None) -> None:
         """Register these instances from now on, and the node with the reason for its maintenance."""
         self.change([*specs, self._node_spec(maintenance)] if self._may_list_node else specs)
-        self._writer.retired_leases |= self._earlier_leases  # Only now are the keys due that have to move first.
-        if self._earlier_leases:
+        if self._earlier_leases:  # The writer revokes them after it has moved the keys of these specs.
+            self._writer.retired_leases |= self._earlier_leases
             self._earlier_leases = set()
             self._wake_in(0)
+
+    async def leave_catalog(self) -> None:
+        """Delete the retained keys after the end of the block, so that the node does not count as dead."""
+        try:
+            await self._writer.revoke_retained()
+        except KVError as error:
+            say(f"cannot leave the catalog, so this node will be shown as down: {error}")
 
     def _node_spec(self, maintenance: str | None) -> RegistrationSpec:
         checks = () if maintenance is None else (CheckResult(NODE_MAINTENANCE, False, maintenance),)
@@ -111,4 +119,4 @@ class NodeRegistrations(RegistrationSet):
 
     async def _clean_up(self) -> None:
         self._halt()
-        await self._writer.revoke_retained()
+        self._writer.abandon_leases()

@@ -175,7 +175,7 @@ def node_checks(node: Node) -> list[Fields]:
 def node_fields(node: Node, datacenter: str) -> Fields:
     """A node, as ``/v1/catalog/nodes`` lists it."""
     return {
-        "ID": _node_id(node.name),
+        "ID": node_id(node.name),
         "Node": node.name,
         "Address": node.address,
         "Datacenter": datacenter,
@@ -186,7 +186,7 @@ def node_fields(node: Node, datacenter: str) -> Fields:
 
 def member(node: Node, datacenter: str) -> Fields:
     """A node, as ``/v1/agent/members`` lists it. There is no gossip, so it has no port."""
-    tags = {"dc": datacenter, "role": "node", "id": _node_id(node.name), "build": f"{_API_VERSION}:", "vsn": "2"}
+    tags = {"dc": datacenter, "role": "node", "id": node_id(node.name), "build": f"{_API_VERSION}:", "vsn": "2"}
     return {
         "Name": node.name,
         "Addr": node.address,
@@ -202,7 +202,7 @@ def agent(node: Node, datacenter: str) -> Fields:
         "Datacenter": datacenter,
         "PrimaryDatacenter": datacenter,
         "NodeName": node.name,
-        "NodeID": _node_id(node.name),
+        "NodeID": node_id(node.name),
         "Revision": f"twistedkv {__version__}",
         "Server": False,
         "Version": _API_VERSION,
@@ -254,7 +254,8 @@ def _check(node: str, check_id: str, name: str, status: str) -> Fields:
 
 
 @lru_cache(maxsize=16_384)
-def _node_id(name: str) -> str:
+def node_id(name: str) -> str:
+    """The ID of the node with a name."""
     return str(uuid5(NAMESPACE_DNS, name))
 
 

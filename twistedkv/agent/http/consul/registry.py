@@ -220,6 +220,11 @@ class AgentRegistry(PersistentTask):
         status = self.status(service.definition.instance)
         return status is None or status.state not in (State.PASSING, State.WARNING)
 
+    async def leave(self) -> None:
+        """End the work, and leave the catalog as a stopped agent of Consul does. Otherwise the node is dead."""
+        await self.__aexit__()
+        await self._registrations.leave_catalog()
+
     async def _clean_up(self) -> None:
         await self._registrations.__aexit__()
 
@@ -248,6 +253,7 @@ class AgentRegistry(PersistentTask):
         for definition in definitions:
             self.services[definition.id] = self._local(definition, tuple(self._resumed_checks(definition)))
         self._publish()
+        await self._ttls.save(self._owners.keys() - self._ttls.states.keys())  # Release 1.1 has not stored them.
 
     def _remaining(self, definition: ServiceDefinition) -> Status | None:
         """The status that an earlier process has left, unless its lease has expired. Release 1.1 wrote no node."""

@@ -27,7 +27,7 @@ from twistedkv.agent.http.consul.exposedkeys import ExposedKeys
 from twistedkv.agent.http.consul.filters import Subject, parse_filter
 from twistedkv.agent.http.consul.keyroutes import KeyRoutes
 from twistedkv.agent.http.consul.query import NO_SESSIONS, ConsulQuery, ConsulRequestError
-from twistedkv.agent.http.consul.records import agent, member
+from twistedkv.agent.http.consul.records import agent, member, node_id
 from twistedkv.agent.http.consul.registry import AgentRegistry
 from twistedkv.agent.http.replies import reply
 from twistedkv.agent.messages import say
@@ -44,6 +44,7 @@ MAX_BODY_BYTES: Final = 512 << 10
 _JITTER: Final = 1 / 16
 _REPORT_INTERVAL_S: Final = 1.0  # Callers must not be able to fill the log.
 _LOGGED_LENGTH: Final = 300
+_MIN_ID_LENGTH: Final = 8
 _READS, _WRITES = (b"GET", b"HEAD"), (b"PUT", b"DELETE")
 _ERROR_STATUSES: Final = {
     Code.PERMISSION_DENIED: HTTPStatus.FORBIDDEN,
@@ -256,6 +257,8 @@ class ConsulAPI(Resource):
         list_filter = self._list_filter(list_key, query)
         if list_filter.expression is not None and list_key.kind is ListKind.SERVICES:
             list_key = ListKey(ListKind.FILTERED_SERVICES)
+        if list_key.kind in (ListKind.NODE, ListKind.NODE_SERVICES):
+            list_key = ListKey(list_key.kind, self._node_named(list_key.name))
         self._check_loaded()
         self._checked_age_s(query)
         # Unlike Consul, this does not wait for a higher index than the list has: that is from another process.
@@ -266,6 +269,12 @@ class ConsulAPI(Resource):
         request.setHeader(b"X-Consul-Effective-Consistency", b"stale")  # No list is confirmed by the leader.
         steps = state.body(list_filter)
         return at_once(steps) if list_filter.expression is None else await self._slicer.run(steps)
+
+    def _node_named(self, text: str) -> str:
+        """The name of a node. As in Consul, the text may also be its ID, or the start of that."""
+        nodes = self._lists.directory.nodes
+        may_be_id = text not in nodes and len(text) >= _MIN_ID_LENGTH
+        return next((name for name in nodes if node_id(name).startswith(text)), text) if may_be_id else text
 
     def _wait_s(self, query: ConsulQuery) -> float:
         return query.wait_s * (1 + _JITTER * self._random.random())

@@ -81,10 +81,11 @@ class TTLStore:
         return Deferred.fromCoroutine(all_of(saving))
 
     async def flush(self) -> None:
-        """Store what has changed during an outage."""
+        """Store what has changed during an outage. Delete expired states, whose leases a new leader has extended."""
         if self._catalog.is_current:
             unsaved, self._unsaved = self._unsaved, set()
-            await self.save(unsaved)
+            now_s = self._channel.reactor.seconds()
+            await self.save(unsaved | {name for name, state in self.states.items() if state.deadline_s <= now_s})
 
     async def _load(self, pair: KeyValue) -> None:
         lease = await self._channel.unary(LEASE_TIME_TO_LIVE, LeaseTimeToLiveRequest(ID=pair.lease))

@@ -64,7 +64,7 @@ class RegistrationWriter:
     Attributes:
         states: the state of each registration, by key.
         lease: the current one. It is replaced when it may have expired, and the keys move to the new one.
-        retired_leases: earlier long leases, which are revoked when the retained keys have moved to the current one.
+        retired_leases: earlier leases, which are revoked when their keys have moved to the current ones.
     """
 
     def __init__(self, channel: Channel, ttl_s: int, retention_s: int = 0) -> None:
@@ -133,7 +133,8 @@ class RegistrationWriter:
                     break
                 await self._write(batch)
             self._forget_unused()
-            await self._revoke(self.retired_leases)
+            if self.retired_leases and not self.displaced():  # A displaced instance has yet to get its new keys.
+                await self._revoke(self.retired_leases)
         if self.states and all(self._access(state) is ServiceAccess.NONE for state in self.states.values()):
             raise registration_denied(state.spec for state in self.states.values())
 
@@ -145,7 +146,7 @@ class RegistrationWriter:
     async def revoke_retained(self) -> None:
         """Delete the retained keys, and leave the others to expire."""
         self.abandon_leases()
-        await self._revoke(self.retired_leases)
+        await self._revoke(self.retired_leases - self._own_leases)
 
     def abandon_leases(self) -> None:
         """Stop renewing both leases. The next write gets new ones."""
