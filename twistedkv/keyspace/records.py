@@ -12,11 +12,13 @@ from __future__ import annotations
 import base64
 import io
 import json
+import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import chain, islice
 from typing import Any, Final
 
+from twistedkv.keyspace.consulkeys import ATTRIBUTES, MAX_FLAGS, KeyAttributes
 from twistedkv.keyspace.formats import RecordError, Warn
 from twistedkv.keyspace.losses import ImportLosses
 from twistedkv.keyspace.syntax import ParsedItem, members, read_items
@@ -73,13 +75,20 @@ def yaml_format() -> ExportFormat:
 
 
 def read_records(
-    file: io.BufferedReader, name: str = "", nested: str | None = None, warn: Warn = lambda text: None
+    file: io.BufferedReader,
+    name: str = "",
+    nested: str | None = None,
+    warn: Warn = lambda text: None,
+    rename: Callable[[bytes], bytes | None] = lambda key: key,
 ) -> Iterator[KeyValue]:
     """The keys and values in a file. ``lease`` is 1 if the key had a lease.
+
+    A key with Consul's flags is followed by the key in which agents look for them.
 
     Args:
         name: the name of the file, which decides for the few texts that are valid in two syntaxes.
         nested: whether the objects in a JSON mapping are "keys" or "values". None refuses them where both are likely.
+        rename: returns the key for a name in the file, or None to skip it.
 
     Raises:
         RecordError: the file is invalid. This may be known only after its last record.
@@ -90,7 +99,12 @@ def read_records(
         reader = _Reader(nested, warn, has_one_item=len(first) == 1 and not name.lower().endswith(_JSON_LINES))
         for item in chain(first, items):
             try:
-                yield from reader.read(item)
+                for record in reader.read(item):
+                    if (key := rename(record.key)) is not None:
+                        record.key = key
+                        yield record
+                        if reader.flags:
+                            yield KeyValue(key=ATTRIBUTES + key, value=KeyAttributes(reader.flags).encoded())
             except UnicodeEncodeError as error:
                 raise RecordError(f"{item.where} has an invalid character: {error}") from None
     except RecursionError:
@@ -114,10 +128,11 @@ class _Reader:
         # record.
         self.lacks_values: bool | None = None
         self.losses = ImportLosses()
+        self.flags = 0  # Consul's flags of the latest item.
 
     def read(self, item: ParsedItem) -> Iterator[KeyValue]:
         """The keys and values that an item stands for."""
-        content = item.content
+        content, self.flags = item.content, 0
         if not isinstance(content, dict):
             raise RecordError(f"{item.where} is not an object with a key and a value")
         if _is_response(content):
@@ -155,7 +170,7 @@ class _Reader:
             encoded = ("key", "value")
             self.lacks_values = self.lacks_values is not False and "value" not in fields
         elif "flags" in fields:  # This is a record of Consul.
-            encoded = ("value",)
+            encoded, self.flags = ("value",), _flags(fields["flags"], item)
         if encoded and self._is_encoded is None:  # People decode such records with jq, and keep the other fields.
             text = fields.get(encoded[0]) or ""
             if encoded == ("value",) and _is_ambiguous(text):
@@ -240,6 +255,13 @@ def _field(fields: dict[Any, Any], name: str, item: ParsedItem, is_encoded: bool
     if not item.source:
         raise RecordError(f"{item.where} has a {name} that is not text; put it in quotes")
     return {name.lower(): written for name, _, written in members(item.source)}[name].encode()
+
+
+def _flags(value: object, item: ParsedItem) -> int:
+    text = str(value) if _is_set(value) else "0"
+    if not re.fullmatch(r"[0-9]{1,20}", text) or int(text) > MAX_FLAGS:
+        raise RecordError(f"{item.where} has flags that are not a number from 0 to {MAX_FLAGS}")
+    return int(text)
 
 
 def _has_parts(value: object) -> bool:

@@ -46,9 +46,11 @@ class ImportSource:
         Raises:
             RecordError: the file is invalid.
         """
-        for record in read_records(file, self.name, self.nested, warn):
-            if record.key.startswith(self.old):
-                record.key = self.new + record.key[len(self.old) :]
-                if not record.key:
-                    raise RecordError("the name of a key would be empty; add a prefix with --to")
-                yield record
+        return read_records(file, self.name, self.nested, warn, self._renamed)
+
+    def _renamed(self, name: bytes) -> bytes | None:
+        if not name.startswith(self.old):
+            return None
+        if not (key := self.new + name[len(self.old) :]):
+            raise RecordError("the name of a key would be empty; add a prefix with --to")
+        return key

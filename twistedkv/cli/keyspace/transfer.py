@@ -35,6 +35,7 @@ from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import progress, prompting
 from twistedkv.client.transport.channel import Channel
+from twistedkv.keyspace.consulkeys import ATTRIBUTES
 from twistedkv.keyspace.plans.kinds import ImportScope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
 from twistedkv.keyspace.prefixes import PrefixOverlap
@@ -124,7 +125,8 @@ async def _batches(source: ImportSource, path: Path) -> AsyncIterator[Sequence[K
                 batch = list(islice(records, _BATCH_KEYS))
             if not batch:
                 break
-            overlap.add(source.old + pair.key.removeprefix(source.new) for pair in batch)
+            renamed = (pair.key for pair in batch if not pair.key.startswith(ATTRIBUTES))
+            overlap.add(source.old + key.removeprefix(source.new) for key in renamed)
             yield batch
     warn_of_overlap(overlap)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import marshal
+from bisect import bisect_left
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
@@ -14,13 +15,16 @@ from typing import Final
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.errors import Code, PermissionDeniedError, RPCError
 from twistedkv.keyspace.comparing import KeyDifference, PagedKeys, side_by_side
+from twistedkv.keyspace.consulkeys import ATTRIBUTES
 from twistedkv.keyspace.formats import RecordError
 from twistedkv.keyspace.plans.access import Found
 from twistedkv.keyspace.plans.executor import PlanReceipt, PlanStoppedError, digest
+from twistedkv.keyspace.plans.flags import EarlierFlags
 from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, OmittedKeys, Plan, PlannedChange
 from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.keyspace.plans.units import ByteSpool
 from twistedkv.keyspace.printable import printable
+from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import KeyValue
 
 _IMPORT_KEYS: Final = 5000  # This many keys are sorted or compared at a time.
@@ -76,9 +80,11 @@ class ValueEdit:
 
 async def plan_revert(planner: Planner, prefix: bytes, revision: int, selection: KeySelection = EVERYTHING) -> Plan:
     """Give keys the values that they had at a revision, and delete those that were created since."""
+    flags = EarlierFlags(planner, prefix, revision)
     async with aclosing(_sides(planner, prefix, prefix, revision, selection)) as sides:
         async for difference in sides:
             await planner.set(prefix + difference.key, difference.left, difference.right, is_own_lease=True)
+            await flags.restore(difference)
     return await planner.finish()
 
 
@@ -101,13 +107,14 @@ async def plan_bring_back(
     Args:
         gone_at: the keys must have been missing at this revision, too. So those that were deleted later stay deleted.
     """
-    sides = _sides(planner, prefix, prefix, revision, selection)
+    flags, sides = EarlierFlags(planner, prefix, revision), _sides(planner, prefix, prefix, revision, selection)
     if gone_at:
         sides = missing_in(RangeReader(planner.channel, prefix, gone_at, keys_only=True), sides)
     async with aclosing(sides):
         async for difference in sides:
             if difference.left is None:
                 await planner.set(prefix + difference.key, None, difference.right, is_own_lease=True)
+                await flags.restore(difference)
     return await planner.finish()
 
 
@@ -372,6 +379,9 @@ async def _folders_of(planner: Planner, records: _Records, numbers: Sequence[int
 
     A file with only shop/ says nothing about the other folders below the prefix, which may be those of other teams.
     """
+    start, end = (bisect_left(numbers, bound, key=records.key) for bound in prefix_range(ATTRIBUTES))
+    if 0 < end - start < len(numbers):  # Consul's flags are stored outside the file's folders.
+        numbers = [*numbers[:start], *numbers[end:]]
     first, last = (records.key(number)[len(prefix) :].split(b"/")[:-1] for number in (numbers[0], numbers[-1]))
     common = b""
     for one, other in zip(first, last, strict=False):

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
+from twistedkv.keyspace.consulkeys import ATTRIBUTES
 from twistedkv.keyspace.plans.units import AtomicUnits
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -130,6 +131,7 @@ class Plan:
     _shown_bytes: int = 0
     _entries_bytes: int = 0  # The memory that partners, kept_leases and ends_s take.
     _common: bytes | None = None  # The first key, or a folder, with which all keys that change begin.
+    _has_other_keys: bool = False  # Whether a key outside the attributes of Consul's keys changes.
 
     @property
     def count(self) -> int:
@@ -159,8 +161,12 @@ class Plan:
         elif change.before is not None and change.after is not None and change.after.lease:
             self.kept_leases[change.key] = change.after.lease
             self._entries_bytes += len(change.key) + ENTRY_BYTES
-        if self._common is None:
-            self._common = change.key
+        # Consul's flags count only if nothing else changes. Otherwise the place to revert would be all keys.
+        is_attribute = change.key.startswith(ATTRIBUTES)
+        if is_attribute and self._has_other_keys:
+            return
+        if self._common is None or not (is_attribute or self._has_other_keys):
+            self._common, self._has_other_keys = change.key, not is_attribute
         while not change.key.startswith(self._common):
             self._common = self._common[: self._common.rfind(b"/", 0, -1) + 1]
 

@@ -98,10 +98,10 @@ def _records(upload: UploadedFile, warn: Warn) -> Iterator[KeyValue]:
     file: Any = io.BufferedReader(io.BytesIO(upload.content))
     overlap = PrefixOverlap(upload.source)
     names: dict[bytes, bytes] = {}  # The name in the file for each key.
-    for record in read_records(file, upload.name, upload.nested, warn):
-        name = record.key
+
+    def renamed(name: bytes) -> bytes | None:
         if not name.startswith(upload.source):
-            continue
+            return None
         overlap.add([name])
         key = upload.key_for(name)
         if not key:
@@ -109,8 +109,9 @@ def _records(upload: UploadedFile, warn: Warn) -> Iterator[KeyValue]:
         if names.setdefault(key, name) != name:  # One of the two values would be lost without notice.
             one, other, both = map(printable, (names[key], name, key))
             raise RecordError(f"both {one} and {other} would become {both}; enter the prefix to replace")
-        record.key = key
-        yield record
+        return key
+
+    yield from read_records(file, upload.name, upload.nested, warn, renamed)
     if overlap.unintended is not None:
         warn(f"the prefix {printable(upload.source)} lacks a slash, so it also selects {printable(overlap.unintended)}")
 

@@ -1,0 +1,53 @@
+"""Gives reverted keys the flags that they had in Consul's API.
+
+Go's client refuses a lock whose key lacks its flags, and every revision of OpenTofu's state has such a key beside it.
+"""
+
+from __future__ import annotations
+
+from contextlib import aclosing, suppress
+
+from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.errors import PermissionDeniedError
+from twistedkv.keyspace.comparing import KeyDifference, side_by_side
+from twistedkv.keyspace.consulkeys import ATTRIBUTES, KeyAttributes
+from twistedkv.keyspace.plans.planner import Planner
+from twistedkv.pb.kv_pb2 import KeyValue
+
+
+class EarlierFlags:
+    """The flags that the keys with a prefix had at a revision, if the user may read them."""
+
+    def __init__(self, planner: Planner, prefix: bytes, revision: int) -> None:
+        self._planner = planner
+        self._prefix = ATTRIBUTES + prefix
+        self._revision = revision
+        # If the prefix includes the attributes, the plan already reverts them.
+        self._changed: dict[bytes, KeyDifference] | None = {} if ATTRIBUTES.startswith(prefix) else None
+
+    async def restore(self, reverted: KeyDifference) -> None:
+        """Add the flags of a key to the plan, if the key gets its earlier value. A current lock stays as it is."""
+        if reverted.right is None or reverted.right.lease or not reverted.differs:
+            return
+        if self._changed is None:
+            self._changed = await self._read()
+        if (stored := self._changed.get(reverted.key)) is not None:
+            attributes = _attributes(stored.left)._replace(flags=_attributes(stored.right).flags)
+            wanted = KeyValue(value=attributes.encoded()) if any(attributes) else None
+            await self._planner.set(self._prefix + reverted.key, stored.left, wanted, is_own_lease=False)
+
+    async def _read(self) -> dict[bytes, KeyDifference]:
+        revisions = self._planner.plan.revision, self._revision
+        now, then = (RangeReader(self._planner.channel, self._prefix, revision) for revision in revisions)
+        with suppress(PermissionDeniedError):
+            async with aclosing(side_by_side(now, then)) as sides:
+                return {
+                    each.key: each
+                    async for each in sides
+                    if _attributes(each.left).flags != _attributes(each.right).flags
+                }
+        return {}
+
+
+def _attributes(pair: KeyValue | None) -> KeyAttributes:
+    return KeyAttributes() if pair is None else KeyAttributes.parse(pair.value)
