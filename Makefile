@@ -28,8 +28,8 @@ COMPILE = build/lock/bin/uv pip compile --quiet --universal --python-version=3.1
 # The process tests of the CI gate: a few for each real component, the slow ones first. None may assert on a duration.
 COMPONENT_TESTS := \
 	$(addprefix tests.system.,cluster.test_bucket cluster.test_cluster api.test_openapi api.test_http_curl \
-		api.test_http_nginx api.test_tenants cli.test_consul cli.test_consul_keys cli.test_consul_nodes \
-		cli.test_consul_registration cli.test_haproxy cli.test_key_space cli.test_serve \
+		api.test_http_nginx api.test_tenants cli.test_consul cli.test_consul_keys cli.test_consul_locks \
+		cli.test_consul_nodes cli.test_consul_registration cli.test_haproxy cli.test_key_space cli.test_serve \
 		client.test_servers.PreloadedGeventGunicornTests client.test_interruptions.InterruptionTests.test_exception_at_every_step \
 		monitoring.test_alerts process.test_lifecycle process.test_released process.test_chart.RenderingTests) \
 	$(addprefix tests.compat.,cluster.test_membership api.test_differential api.test_watch api.test_client_libraries \
@@ -42,7 +42,7 @@ COMPONENT_TESTS := \
 PRODUCTION_TESTS := \
 	$(addprefix tests.system.,cluster api v2 console \
 		$(addprefix client.test_,blockingclient catalog expiring outages) \
-		$(addprefix cli.test_,consul_keys consul_registration curl doctor endpoints key_space locks members mirror serve \
+		$(addprefix cli.test_,consul_keys consul_locks consul_registration curl doctor endpoints key_space locks members mirror serve \
 			snapshot streams)) \
 	$(addprefix tests.compat.,api \
 		$(addprefix cluster.test_,auto_tls bootstrap http_api membership migration quotas registry replica snapshot txn_mixed) \
@@ -135,7 +135,7 @@ test-kubernetes: .venv/.dev etcd helm ## Run Kubernetes' API server and controll
 	$(PY) -m tests.kubernetes.programs
 	$(TRIAL) tests.kubernetes
 
-test-applications: .venv/.dev ## Run Spring Boot, Go and consul-template against Consul's API. Needs Maven, Java 17 and Go.
+test-applications: .venv/.dev consul ## Run Spring Boot, Go, OpenTofu, Patroni and others against Consul's API. Needs Maven, Java 17, Go and PostgreSQL.
 	$(PY) -m tests.applications.programs
 	$(TRIAL) -j 2 tests.applications
 

@@ -25,8 +25,11 @@ from tests.support.storage.etcdfiles import META, buckets, written
 from twistedkv.agent.http.consul.definitions import ServiceDefinition
 from twistedkv.agent.http.consul.filters import Subject, parse_filter
 from twistedkv.agent.http.consul.jsonobject import JSONObject
+from twistedkv.agent.http.consul.keytable import KeyTable, StoredKey
+from twistedkv.agent.http.consul.operations import Draft, parse_operations
 from twistedkv.agent.http.consul.query import ConsulRequestError
 from twistedkv.agent.http.consul.records import EncodedElement
+from twistedkv.agent.http.consul.sessions import Session
 from twistedkv.agent.nodes import Node
 from twistedkv.api.http.jsonpb import from_json, to_json
 from twistedkv.client.discovery.instances import Instance
@@ -36,6 +39,7 @@ from twistedkv.files.environment import parse_environment
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.gocompat.jsonparse import JSONError
 from twistedkv.gocompat.sizes import parse_bytes
+from twistedkv.keyspace.consulkeys import SESSIONS
 from twistedkv.keyspace.records import RecordError, read_records
 from twistedkv.keyspace.timeparse import parse_time, time_text
 from twistedkv.pb import rpc_pb2 as pb
@@ -441,6 +445,22 @@ def _read_definition(data: bytes) -> None:
     assert ServiceDefinition.parse(JSONObject.parse(definition.encoded()), Node("n1", "10.0.0.1")) == definition
 
 
+_SESSION: Final = b'{"Name": "a", "TTL": "15s", "lockdelay": 5, "Behavior": "delete", "Checks": ["serfHealth"]}'
+_OPERATIONS: Final = b"""[{"KV": {"Verb": "set", "Key": "a/b", "Value": "YQ==", "Flags": 7}},
+{"KV": {"Verb": "lock", "Key": "a/c", "Session": "s"}}, {"KV": {"Verb": "cas", "Key": "a/d", "Index": 0}},
+{"KV": {"Verb": "get-tree", "Key": "a/"}}, {"KV": {"Verb": "delete-tree", "Key": "a/"}}]"""
+
+
+def _read_session_or_operations(data: bytes) -> None:
+    """A session that is accepted is the same after it was stored, and operations can be applied."""
+    with suppress(ConsulRequestError):
+        session = Session.parse(data, "n1")
+        assert Session.of(StoredKey(session.encoded(), 1, 1, 1)) == session
+    with suppress(ConsulRequestError):
+        table = KeyTable([(SESSIONS + b"s", StoredKey(_SESSION, 1, 1, 1))])
+        Draft(table, parse_operations(data), lambda prefix: [prefix])
+
+
 _FILTERS: Final = [
     b'not (Service.Meta["a\\x2db"] matches `^[a-z]+$` or Service.Port == 80) and v2 not in Service.Tags',
     b'Checks.Status != "passing" or Service.TaggedAddresses.lan.Port == -1 or Node.Meta is not empty',
@@ -458,6 +478,7 @@ def _read_filter(data: bytes) -> None:
 
 TARGETS: Final[dict[str, FuzzTarget]] = {
     "consul-filter": FuzzTarget(lambda: _FILTERS, _read_filter),
+    "consul-locks": FuzzTarget(lambda: [_SESSION, _OPERATIONS], _read_session_or_operations),
     "frames": FuzzTarget(_frame_seeds, _read_frames),
     "calls": FuzzTarget(_call_seeds, _call),
     "json": FuzzTarget(_json_seeds, _read_json),

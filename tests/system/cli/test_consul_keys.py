@@ -27,8 +27,6 @@ EXPOSING: Final = ("--consul-kv=app/", "--consul-kv=db")
 # compared.
 _DIFFERENCES: Final = {
     r"\w+ other\S* \d+ status: (200|404) \| 403": "a key outside the prefixes is refused",
-    r"PUT \S+flags=7 200 status: 200 \| 400": "keys have no flags",
-    r"PUT \S+(acquire|release)=s \d+ status: (200|500) \| 400": "there are no sessions",
     r"GET \S+index=-1 400 status: 400 \| 200": "Spring sends the index -1, which is answered at once",
     r"DELETE \S*recurse\S* 200 the index of .*: '(fell|stayed)' \| 'rose'": "each deletion raises the index",
     r"GET \S+raw\S* 200 content-type: .* \| 'text/plain'": "the type of a raw value is not guessed",
@@ -193,7 +191,7 @@ class CommandLineTests(ConsulCommandCase):
         self.variables["CONSUL_HTTP_TOKEN"] = TOKEN
 
         self.consul("kv put 'app/dir/café +1' two")
-        self.consul("kv put -base64 db AP8=")
+        self.consul("kv put -flags=7 -base64 db AP8=")
         self.consul("kv put app/empty")
         self.assertEqual(self.consul("kv get app/a"), "one\n")
         self.assertEqual(self.consul("kv get -recurse app/"), "app/a:one\napp/dir/café +1:two\napp/empty:\n")
@@ -218,7 +216,7 @@ class CommandLineTests(ConsulCommandCase):
         self.path("exported").write_text(exported)
         self.consul("kv import @exported")
         self.assertEqual(self.consul("kv export"), exported)
-        self.assertIn("tkv lock", self.consul("lock app/lock true", status=1))
+        self.assertEqual(self.consul("lock app/lock echo held"), "held\n")
 
     def watch(self, name: str, *options: str) -> Path:
         """Start ``consul watch``, and return the file to which it appends each result as a line."""
@@ -294,4 +292,3 @@ class PyConsulTests(ServeCase):
         self.assertTrue(kv.delete("app/", recurse=True))
         self.assertIsNone(kv.get("app/", recurse=True)[1])
         self.assertRaises(consul.ACLPermissionDenied, kv.put, "other", "a")
-        self.assertRaises(consul.ConsulException, kv.put, "app/a", "a", flags=7)

@@ -13,9 +13,11 @@ class PageTests(DocumentationCase):
     def test_imported_keys_are_served(self):
         consul_port, (port,) = start_consul(self, "n1"), free_ports(1)
         for key, value in VALUES.items():
-            request(consul_port, f"/v1/kv/{key}", "PUT", value)
+            request(consul_port, f"/v1/kv/{key}?flags={len(value)}", "PUT", value)
         page = (ROOT / "docs" / "from-consul.md").read_text().replace(":8500", f":{port}")
         export = f"{program('consul')} kv export -http-addr=127.0.0.1:{consul_port}"
         self.run_block(Block("", "sh", "twistedkv --data-dir=data\n"))
         self.run_page(page.replace("consul kv export", export))
         self.assertEqual({key: request(port, f"/v1/kv/{key}?raw").body for key in VALUES}, VALUES)
+        flags = {each["Key"]: each["Flags"] for each in request(port, "/v1/kv/config/?recurse").json}
+        self.assertEqual({key: flags[key] for key in VALUES}, {key: len(value) for key, value in VALUES.items()})

@@ -45,6 +45,16 @@ class GrantTests(SynchronousTestCase):
         permissions = [Permission(permType=each.kind, key=each.keys[0], range_end=each.keys[1]) for each in other]
         self.assertFalse(any(grant.conflicts_with(each) for grant in own for each in permissions))
 
+    def test_agent_with_keys(self):
+        """Only an agent gets the flags and locks of its prefixes, and the sessions, which are no conflict."""
+        own = {b"consul/key-attributes/a/", b"consul/key-locks/a/", b"consul/sessions/"}
+        for prefixes, expected in ((["a", "consul/agents/n1/"], own), (["a"], set()), (["consul/agents/n1/"], set())):
+            granted = {grant.prefix for grant in team_grants(prefixes, [])}
+            self.assertEqual({each for each in granted if each.startswith((b"consul/key", b"consul/s"))}, expected)
+        first, second = (team_grants([name, f"consul/agents/{name}/"], []) for name in "ab")
+        permissions = [Permission(permType=each.kind, key=each.keys[0], range_end=each.keys[1]) for each in second]
+        self.assertFalse(any(grant.conflicts_with(each) for grant in first for each in permissions))
+
     def test_refused(self):
         """No team gets all keys, or the keys of other teams' services."""
         for prefix in ("", " ", "/", "services", "services/shop/", "service-", "service-status/", "service-restarts"):

@@ -10,6 +10,7 @@ from twistedkv.agent.supervisor.restarts import RESTARTS, group_of
 from twistedkv.client.discovery.instances import SERVICES, prefix_of
 from twistedkv.client.discovery.nodes import AGENTS, NODES
 from twistedkv.client.discovery.statuses import STATUSES
+from twistedkv.keyspace.consulkeys import ATTRIBUTES, LOCKS, SESSIONS
 from twistedkv.keyspace.prefixes import may_lack_slash
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb.auth_pb2 import Permission
@@ -17,6 +18,7 @@ from twistedkv.pb.keys import FROM_KEY, prefix_end
 
 _DISCOVERY: Final = (SERVICES, STATUSES)
 _SHARED: Final = (*_DISCOVERY, RESTARTS.encode())  # Each team gets only a part of these prefixes.
+_OWN: Final = "settings, locks and elections"
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +36,8 @@ class TeamGrant:
 
     def conflicts_with(self, other: Permission) -> bool:
         """Whether another role's permission reaches keys that should be the team's own. All teams read services."""
+        if self.prefix.startswith((ATTRIBUTES, LOCKS, SESSIONS)):  # The team's own prefix is reported instead.
+            return False
         if self.kind == Permission.READ or (
             other.permType == Permission.READ and self.prefix.startswith((*_SHARED, NODES))
         ):
@@ -49,6 +53,11 @@ def team_grants(prefixes: Sequence[str], services: Sequence[str]) -> list[TeamGr
         ValueError: a team cannot have such a prefix or service.
     """
     grants = [grant for prefix in prefixes for grant in _prefix_grants(prefix)]
+    if any(grant.prefix.startswith(AGENTS) for grant in grants):
+        exposed = [grant.prefix for grant in grants if grant.purpose == _OWN and not grant.prefix.startswith(AGENTS)]
+        for prefix in exposed:
+            grants += [TeamGrant(ATTRIBUTES + prefix, "Consul's flags"), TeamGrant(LOCKS + prefix, "Consul's locks")]
+        grants += [TeamGrant(SESSIONS, "Consul's sessions, which all agents share")] if exposed else []
     for service in services:
         grants.append(TeamGrant(prefix_of(service), f"registering {service}"))
         grants.append(TeamGrant(STATUSES + service.encode() + b"/", f"health checks and maintenance of {service}"))
@@ -69,7 +78,7 @@ def _prefix_grants(text: str) -> Iterator[TeamGrant]:
                 f"the prefix {text!r} overlaps {shared.decode()}, which all teams share; "
                 "choose another prefix, and specify services by their names"
             )
-    yield TeamGrant(prefix, "settings, locks and elections")
+    yield TeamGrant(prefix, _OWN)
     if prefix.startswith(AGENTS):
         yield TeamGrant(NODES + prefix.removeprefix(AGENTS), "listing the agent's node")
         yield TeamGrant(NODES, "finding all nodes", Permission.READ)

@@ -15,10 +15,12 @@ import click
 from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 
-from twistedkv.agent.http.consul.exposedkeys import ExposedKeys, ExposedMirror
+from twistedkv.agent.http.consul.exposedkeys import ExposedKeys
+from twistedkv.agent.http.consul.keymirror import ExposedMirror
 from twistedkv.agent.http.consul.nodekeys import DEFAULT_RETENTION_S
 from twistedkv.agent.http.consul.registry import AgentRegistry
 from twistedkv.agent.http.consul.resource import ConsulSettings
+from twistedkv.agent.http.consul.sessionstore import ClusterSessions
 from twistedkv.agent.http.service import HTTPService
 from twistedkv.agent.listening import ListeningService, reserve_descriptors
 from twistedkv.agent.messages import say
@@ -39,6 +41,7 @@ from twistedkv.client.discovery.statuses import STATUSES
 from twistedkv.client.transport.channel import Channel
 from twistedkv.config.addresses import own_addresses
 from twistedkv.errors import PermissionDeniedError
+from twistedkv.keyspace.consulkeys import ATTRIBUTES, LOCKS, SESSIONS
 from twistedkv.protocols.tls.contexts import CertificateError, TLSConfig
 
 # Each option requires one of those that follow it.
@@ -49,7 +52,7 @@ _REQUIREMENTS: Final = (
     ("--consul-register", "--http"),
     ("--consul-kv", "--http"),
     ("--consul-token-file", "--consul-register", "--consul-kv"),
-    ("--node", "--consul-register"),
+    ("--node", "--consul-register", "--consul-kv"),
     ("--advertise-address", "--consul-register"),
     ("--forget-after", "--consul-register"),
 )
@@ -111,8 +114,9 @@ def _prefixes(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> 
     for text, prefix in zip(texts, prefixes, strict=True):
         if not prefix or prefix.startswith(b"/"):
             raise click.BadParameter(f"{text!r} is empty or begins with a slash; use a prefix such as config/")
-        if _overlap(prefix, AGENTS):
-            raise click.BadParameter(f"{text!r} would expose {AGENTS.decode()}, where agents store their checks")
+        for own in (AGENTS, ATTRIBUTES, LOCKS, SESSIONS):
+            if _overlap(prefix, own):
+                raise click.BadParameter(f"{text!r} would expose {own.decode()}, where agents store their own state")
         if any(_overlap(prefix, other) for other in (SERVICES, STATUSES, NODES)):
             say(f"--consul-kv {text} overlaps the keys of the catalog, so applications can add and delete instances")
     return prefixes
@@ -142,7 +146,7 @@ def _overlap(prefix: bytes, other: bytes) -> bool:
     metavar="PREFIX",
     multiple=True,
     callback=_prefixes,
-    help="Let applications read and write the keys with this prefix through Consul's API. Can be repeated.",
+    help="Let applications read, write and lock the keys with this prefix through Consul's API. Can be repeated.",
 )
 @click.option(
     "--consul-token-file",
@@ -187,7 +191,7 @@ async def serve(
     With --consul-register, applications register services with this command's permissions, and it runs their health
     checks. Their definitions are stored under consul/agents/NODE/, so they survive a restart. If the agent is stopped
     by a signal, its node leaves the catalog. If it dies, the node is critical. With --consul-kv, applications read and
-    write keys with this command's permissions, and it keeps those keys in memory.
+    write keys and use sessions with this command's permissions, and it keeps those keys in memory.
 
     A UDP response is as large as the client allows, but at most 1,232 bytes for a client with a public address. On
     macOS, give --dns a single address, because with 0.0.0.0 a UDP response can come from the wrong one.
@@ -215,11 +219,12 @@ async def serve(
     retention_s = DEFAULT_RETENTION_S if http_options.forget_after is None else http_options.forget_after
     registry = AgentRegistry(channel, catalog, node, retention_s) if http_options.consul_register else None
     keys = ExposedKeys(channel, http_options.consul_kv) if http_options.consul_kv else None
+    sessions = ClusterSessions(channel, node.name) if keys else None
     servers: list[ListeningService] = []
     if dns:
         servers.append(DNSService(reactor, dns, limits.dns, catalog, domain, datacenter, node))
     if http:
-        consul = ConsulSettings(datacenter, registry, _token(http_options.consul_token_file), keys, node)
+        consul = ConsulSettings(datacenter, registry, _token(http_options.consul_token_file), keys, node, sessions)
         cert_file, key_file = http_options.http_cert_file, http_options.http_key_file
         tls = None if cert_file is None or key_file is None else TLSConfig(cert_file, key_file)
         with as_command_error(CertificateError, status=ExitStatus.BAD_ARGUMENTS):
@@ -228,6 +233,8 @@ async def serve(
 
     async def follow() -> None:
         async with catalog, AsyncExitStack() as stack:
+            if sessions is not None:  # This comes first, because the sessions of an earlier process are expiring.
+                await stack.enter_async_context(sessions)
             if registry is not None:
                 await _begin(registry, "readwrite", stack)
                 count = len(registry.services)

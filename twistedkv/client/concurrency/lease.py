@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from math import inf
 from typing import Final
 
@@ -60,6 +61,12 @@ async def keep_alive(channel: Channel, lease_id: int) -> AsyncGenerator[LeaseKee
                 return
     finally:
         renewal.drop_stream()
+
+
+async def renew_once(channel: Channel, lease_id: int) -> bool:
+    """Renew a lease, and return False if a server says that it has ended. Raises like :func:`keep_alive`."""
+    async with aclosing(keep_alive(channel, lease_id)) as responses:
+        return (await anext(responses)).TTL > 0
 
 
 class Lease:

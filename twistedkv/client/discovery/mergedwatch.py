@@ -64,6 +64,11 @@ class MergedWatch:
         """Whether all watches are connected."""
         return all(watcher.is_connected for watcher in self._watchers)
 
+    @property
+    def complete_revision(self) -> int:
+        """All events up to this revision have been passed on. After :data:`MAX_HOLD_S`, some later ones are, too."""
+        return min(watcher.next_revision for watcher in self._watchers) - 1
+
     async def create(self) -> None:
         """Wait until the server has created the watches. Raises what a :class:`Watcher` raises, or its refusal."""
         for watcher in self._watchers:
@@ -83,7 +88,7 @@ class MergedWatch:
             self._held.extend(response.events)
             if len(self._held) > MAX_HELD_EVENTS:
                 self._release_all()
-            self._release(min(watcher.next_revision for watcher in self._watchers))
+            self._release(self.complete_revision + 1)
             self._ask_for_progress()
 
     def _release(self, end_revision: int) -> None:

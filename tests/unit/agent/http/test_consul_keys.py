@@ -1,78 +1,14 @@
 """Keys through Consul's API. tests/system/cli/test_consul_keys.py compares them with Consul."""
 
-from base64 import b64decode
-
 from twisted.internet.error import ConnectionDone
 from twisted.python.failure import Failure
 
-from tests.support.discovery.memoryagent import AgentCase
-from twistedkv.agent.http.consul import exposedkeys, resource
-from twistedkv.agent.http.consul.exposedkeys import ExposedKeys
+from tests.support.discovery.keysagent import KeysCase
+from twistedkv.agent.http.consul import exposedkeys
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES
 from twistedkv.client.kv.txn import Key
-from twistedkv.pb.methods import LEASE_GRANT, RANGE
-from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, RangeRequest, TxnRequest
-
-
-class KeysCase(AgentCase):
-    def setUp(self):
-        super().setUp()
-        self.said = []
-        self.patch(resource, "say", self.said.append)
-        self.create()
-        self.start()
-
-    def tearDown(self):
-        self.cluster.advance(65)  # This ends the queries that still wait.
-        self.stop()
-        super().tearDown()
-
-    def create(self, token=""):
-        self.keys = ExposedKeys(self.channel(), [b"c/", b"d/", b"c/nested/", b"d/"])
-        self.serve(self.catalog, keys=self.keys, token=token)
-
-    def start(self):
-        for mirror in self.keys.mirrors:
-            self.run_now(mirror.__aenter__())
-
-    def stop(self):
-        for mirror in self.keys.mirrors:
-            self.run_now(mirror.__aexit__())
-
-    def restart(self, token=""):
-        self.stop()
-        self.create(token)
-        self.start()
-
-    def finish(self, transport):
-        for _ in range(100):
-            self.cluster.pump()
-            if transport.value():
-                break
-            self.cluster.advance(0.1)
-        return self.received(transport)
-
-    def ask(self, target, method="GET", **options):
-        return self.finish(self.send(f"kv/{target}", method, **options))
-
-    def write(self, target, value=b"v"):
-        return self.ask(target, "PUT", body=value).json
-
-    def values(self, target):
-        return {each["Key"]: b64decode(each["Value"] or "") for each in self.ask(target).json}
-
-    def stored(self, key):
-        return next(iter(self.call(RANGE, RangeRequest(key=key.encode())).kvs), None)
-
-    def block(self, target, index=None):
-        """Start a query that waits for the next change."""
-        transport = self.send(f"kv/{target}&wait=60s&index={index or self.ask(target).index}")
-        self.assertEqual(self.answered(transport), [False])
-        return transport
-
-    def answered(self, *transports):
-        self.cluster.advance(0.1)
-        return [bool(each.value()) for each in transports]
+from twistedkv.pb.methods import LEASE_GRANT
+from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, TxnRequest
 
 
 class ReadTests(KeysCase):
@@ -119,13 +55,12 @@ class ReadTests(KeysCase):
         self.put("c/b", "1")
         before = self.ask("c/?recurse").index
         mirror, held = self.keys.mirrors[0], []
-        apply = mirror._apply
-        self.patch(mirror, "_apply", held.append)
+        self.patch(mirror._watch, "_on_events", held.append)
         self.delete("c/a")
         reading = self.send("kv/c/?keys")
         self.assertEqual((self.answered(reading), self.ask("c/?keys&stale").json), ([False], ["c/a", "c/b"]))
         self.assertEqual((self.ask("c/b?raw").body, self.get("kv/c/a?stale&raw").body), (b"1", b"1"))
-        apply(*held)
+        mirror._apply(*held)
         self.assertEqual(self.finish(reading).json, ["c/b"])
         self.assertGreater(self.received(reading).index, before)
 
@@ -182,10 +117,8 @@ class WriteTests(KeysCase):
     def test_rejected_requests_change_nothing(self):
         revision = self.put("c/a", "1")
         for status, method, target in [
-            *(
-                (400, "PUT", f"c/a?{each}")
-                for each in ("acquire=s", "acquire=", "release=s", "flags=1", "cas=", "cas=x")
-            ),
+            *((400, "PUT", f"c/a?{each}") for each in ("acquire=s&cas=1", f"flags={2**64}", "flags=", "cas=", "cas=x")),
+            *((500, "PUT", f"c/a?{each}") for each in ("acquire=s", "acquire=", "release=")),
             *((400, method, "") for method in ("GET", "PUT", "DELETE")),
             (400, "DELETE", f"c/a?recurse&cas={revision}"),
             (405, "POST", "c/a"),
@@ -198,11 +131,6 @@ class WriteTests(KeysCase):
 
     def test_repeated_slashes_are_redirected(self):
         self.assertEqual(self.ask("/c//a%20b?raw").fields["location"], "/v1/kv/c/a%20b?raw")
-
-    def test_sessions_and_transactions_name_a_command(self):
-        for target, command in (("session/create", b"tkv lock"), ("txn", b"tkv txn")):
-            response = self.get(target, method="PUT")
-            self.assertEqual((response.status, command in response.body), (501, True))
 
 
 class AccessTests(KeysCase):

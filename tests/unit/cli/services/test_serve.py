@@ -28,7 +28,7 @@ class OptionTests(MemoryCommandCase):
         self.assert_refused("--http=0.0.0.0:0", "--consul-kv=config/")
 
     def test_prefixes_that_cannot_be_exposed(self):
-        for prefix in ("", "/config/", "c", "consul/agents/", "consul/agents/n1/"):
+        for prefix in ("", "/config/", "c", "consul/agents/", "consul/agents/n1/", "consul/key-", "consul/sessions/"):
             self.assertRaises(
                 click.BadParameter, self.tkv, "service", "serve", "--consul-kv=a/", f"--consul-kv={prefix}"
             )

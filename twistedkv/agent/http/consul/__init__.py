@@ -1,4 +1,4 @@
-"""Consul's HTTP API for the catalog, registration and keys. Sessions are left out.
+"""Consul's HTTP API for the catalog, registration, keys and sessions.
 
 ``resource`` is ``/v1/``, ``query`` parses the parameters of a request, and ``access`` checks the caller.
 
@@ -10,5 +10,9 @@ For registration, ``agentroutes`` has the routes, and ``definitions`` parses the
 ``checks`` holds the state of each check, which ``ttlstore`` stores for TTL checks. ``details`` is the part of a
 definition that other agents need, such as the ID. ``maintenance`` disables single instances.
 
-For keys, ``keyroutes`` has the routes, and ``exposedkeys`` mirrors the keys and keeps their indexes.
+For keys, ``keyroutes`` has the routes, and ``exposedkeys`` keeps their indexes. ``keymirror`` follows one prefix into a
+``keytable``. ``operations`` has the effects of writes and locks, which ``transactions`` commits.
+
+For sessions, ``sessionroutes`` has the routes, ``sessions`` their definitions, and ``sessionstore`` their leases.
+``releases`` frees the keys of a session that has ended.
 """

@@ -1,4 +1,4 @@
-"""The agent's mirror of the keys that ``--consul-kv`` exposes, and the indexes of blocking queries on them.
+"""The keys that ``--consul-kv`` exposes, and the indexes of blocking queries on them.
 
 The index of an existing key is its revision. That of a prefix or a missing key must also rise with a deletion, but not
 with a write elsewhere, because Spring refreshes its settings whenever the index changes. A deleted key leaves nothing
@@ -11,123 +11,22 @@ after another, and most are empty. It keeps its first index for them, so they th
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from itertools import takewhile
-from typing import Final, NamedTuple
+from typing import Final
 
-from sortedcontainers import SortedDict
 from twisted.internet import defer
-from twisted.internet.defer import Deferred
 
+from twistedkv.agent.http.consul.keymirror import ExposedMirror
+from twistedkv.agent.http.consul.keytable import KeyEntry, KeyOrPrefix
 from twistedkv.agent.http.consul.query import ConsulRequestError
-from twistedkv.client.concurrency.basemirror import BaseMirror
-from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
-from twistedkv.client.transport.retry import LASTING
-from twistedkv.pb.kv_pb2 import Event, KeyValue
+from twistedkv.keyspace.consulkeys import LOCKS
 from twistedkv.scheduling.deferreds import DeferredGroup
 
 MAX_INDEXES: Final = 20_000  # This is more than the number of connections, each of which can wait for one index.
-
-
-class KeyOrPrefix(NamedTuple):
-    """One key, or all keys with a prefix."""
-
-    key: bytes
-    is_prefix: bool
-
-
-class KeyEntry(NamedTuple):
-    """The state of a key. Unlike a :class:`KeyValue`, it does not keep the whole response in memory."""
-
-    value: bytes
-    create_revision: int
-    mod_revision: int
-
-    @classmethod
-    def of(cls, pair: KeyValue) -> KeyEntry:
-        return cls(pair.value, pair.create_revision, pair.mod_revision)
-
-
-class ExposedMirror(BaseMirror):
-    """The keys with one exposed prefix.
-
-    Args:
-        on_change: called with the keys that have changed, and the revision.
-
-    Attributes:
-        last_deletion: no key has been deleted after this revision.
-    """
-
-    def __init__(self, channel: Channel, prefix: bytes, on_change: Callable[[Iterable[bytes], int], None]) -> None:
-        super().__init__(channel, prefix)
-        self._on_change = on_change
-        self._entries: SortedDict[bytes, KeyEntry] = SortedDict()
-        self.last_deletion = 0
-
-    @property
-    def prefix(self) -> bytes:
-        return self._prefix
-
-    def entries(self, selection: KeyOrPrefix) -> Iterator[tuple[bytes, KeyEntry]]:
-        """The selected keys in order."""
-        keys = self._entries.irange(selection.key, None if selection.is_prefix else selection.key)
-        return ((key, self._entries[key]) for key in takewhile(lambda key: key.startswith(selection.key), keys))
-
-    async def until_readable(self) -> None:
-        """Wait for the first read, as applications may start with the agent. Raises KVError if access is revoked."""
-        await self._within_timeout(lambda: self.has_begun)
-        if self._last_error is not None and self._last_error.code in LASTING:
-            raise self._last_error.with_traceback(None)
-
-    async def catch_up(self, selection: KeyOrPrefix) -> int:
-        """Wait until the selected keys are as new as the cluster's, and return the cluster's revision."""
-        reader = RangeReader(self._channel, selection.key, keys_only=True, is_prefix=selection.is_prefix)
-        newest = [(pair.key, pair.mod_revision) async for pair in reader.pairs()]
-        await self._within_timeout(
-            lambda: (
-                (self.is_current and self.revision >= reader.revision)
-                or newest == [(key, entry.mod_revision) for key, entry in self.entries(selection)]
-            )
-        )
-        return reader.revision
-
-    async def _within_timeout(self, holds: Callable[[], bool]) -> None:
-        if holds():
-            return
-        try:
-            await Deferred.fromCoroutine(self._until(holds)).addTimeout(self._channel.timeout_s, self._channel.reactor)
-        except defer.TimeoutError:
-            reason = "the agent has not read the current keys yet"
-            raise ConsulRequestError(f"No cluster leader: {reason}", HTTPStatus.SERVICE_UNAVAILABLE) from None
-
-    async def _attempt(self) -> None:
-        reader = RangeReader(self._channel, self._prefix)
-        entries = SortedDict({pair.key: KeyEntry.of(pair) async for pair in reader.pairs()})
-        before, self._entries = self._entries, entries
-        self.revision = self.last_deletion = reader.revision
-        if self._begun:
-            self._on_change([key for key in {*before, *entries} if before.get(key) != entries.get(key)], self.revision)
-            if not self._was_beyond_quota:
-                self._succeeded()
-        await self._follow()
-
-    def _apply(self, events: list[Event]) -> None:
-        self.revision = events[0].kv.mod_revision
-        for event in events:
-            if event.type == Event.DELETE:
-                self._entries.pop(event.kv.key, None)
-                self.last_deletion = self.revision
-            else:
-                self._entries[event.kv.key] = KeyEntry.of(event.kv)
-        self._on_change([event.kv.key for event in events], self.revision)
-        self._notify()
-
-    async def _clean_up(self) -> None:
-        """Do nothing, because the mirror leaves nothing in the cluster."""
 
 
 @dataclass(slots=True)
@@ -166,7 +65,11 @@ class ExposedKeys:
 
     def entries(self, selection: KeyOrPrefix) -> list[tuple[bytes, KeyEntry]]:
         """The selected keys in order."""
-        return [each for mirror, part in self.parts(selection) for each in mirror.entries(part)]
+        return [each for mirror, part in self.parts(selection) for each in mirror.table.entries(part)]
+
+    def has_locks(self, selection: KeyOrPrefix) -> bool:
+        """Whether a selected key is held by a session, or is in a lock delay."""
+        return any(any(mirror.table.names(part.below(LOCKS))) for mirror, part in self.parts(selection))
 
     def index(self, selection: KeyOrPrefix) -> int:
         """A number that changes when a selected key does."""

@@ -22,10 +22,7 @@ class JSONObject:
     @classmethod
     def parse(cls, body: bytes) -> JSONObject:
         """Read the body of a request, or the value of a key."""
-        try:
-            return cls(orjson.loads(body.decode("utf-8-sig")), "the body")
-        except (UnicodeDecodeError, orjson.JSONDecodeError) as error:
-            raise ValueError(f"the body is not JSON in UTF-8: {error}") from None
+        return cls(_parsed(body), "the body")
 
     def __bool__(self) -> bool:
         return any(map(_has_content, self._fields.values()))
@@ -46,11 +43,11 @@ class JSONObject:
         """A Boolean."""
         return bool(_checked(self.raw(name), bool, name, "true or false"))
 
-    def number(self, name: str) -> int:
-        """A whole number that fits a port or a weight."""
+    def number(self, name: str, highest: int = 0xFFFF) -> int:
+        """A whole number, which by default must fit a port or a weight."""
         number = _checked(self.raw(name), int, name, "a whole number") or 0
-        if not 0 <= number <= 0xFFFF:
-            raise ValueError(f"{name} must be from 0 to 65535")
+        if not 0 <= number <= highest:
+            raise ValueError(f"{name} must be from 0 to {highest}")
         return number
 
     def duration_s(self, name: str) -> float:
@@ -81,9 +78,21 @@ class JSONObject:
         return {_text(key, name): value for key, value in fields.items()}
 
 
+def parse_objects(body: bytes) -> list[JSONObject]:
+    """Read a body that is a list of objects. Raises ValueError."""
+    return [JSONObject(each, "each item") for each in _checked(_parsed(body), list, "the body", "a list") or ()]
+
+
 def text_list(value: object, what: str) -> list[str]:
     """A list of strings. Raises ValueError."""
     return [_text(each, f"each of {what}") for each in _checked(value, list, what, "a list") or ()]
+
+
+def _parsed(body: bytes) -> object:
+    try:
+        return orjson.loads(body.decode("utf-8-sig"))
+    except (UnicodeDecodeError, orjson.JSONDecodeError) as error:
+        raise ValueError(f"the body is not JSON in UTF-8: {error}") from None
 
 
 def _text(value: object, what: str) -> str:

@@ -14,9 +14,9 @@ from urllib.parse import parse_qs
 
 from twistedkv.agent.http.blocking import MAX_WAIT_S
 from twistedkv.gocompat.durations import parse_wire_duration_s
+from twistedkv.keyspace.consulkeys import MAX_FLAGS
 
 DEFAULT_WAIT_S: Final = 300.0  # Consul has the same default.
-NO_SESSIONS: Final = "there are no sessions, so use `tkv lock`, `tkv elect`, or the leases and locks of an etcd client"
 
 # A bare flag is true, as are the spellings that Go's strconv.ParseBool accepts.
 _TRUE: Final = ("", "1", "t", "T", "true", "TRUE", "True")
@@ -40,9 +40,6 @@ _UNSUPPORTED: Final = {
     "sameness-group": _Unsupported("there are no partitions or peered clusters"),
     "connect": _Unsupported("there is no service mesh", _FALSE),
     "ingress": _Unsupported("there is no service mesh", _FALSE),
-    "acquire": _Unsupported(NO_SESSIONS, ()),
-    "release": _Unsupported(NO_SESSIONS, ()),
-    "flags": _Unsupported("keys have no flags, so store the number in the value; for a lock, use `tkv lock`", ("0",)),
 }
 
 
@@ -103,6 +100,13 @@ class ConsulQuery:
     def number(self, name: str) -> int:
         """An index that only some routes have. Raises ConsulRequestError."""
         return _number(self._parameters, name)
+
+    def flags(self) -> int:
+        """The flags of a key. Raises ConsulRequestError."""
+        text = _first(self._parameters, "flags", "0")
+        if not re.fullmatch(r"[0-9]{1,20}", text) or int(text) > MAX_FLAGS:
+            raise ConsulRequestError(f"Invalid flags: use a number from 0 to {MAX_FLAGS}")
+        return int(text)
 
     def text(self, name: str) -> str:
         """A parameter that only some routes have; empty if it is missing."""

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Coroutine, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from http import HTTPStatus
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 from urllib.parse import quote
 
 import ifaddr
 import orjson
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
 from twisted.web.http_headers import Headers
 from twisted.web.resource import Resource
 from twisted.web.server import Request
@@ -26,19 +28,25 @@ from twistedkv.agent.http.consul.answers import ANY_STATE, ListCache, ListFilter
 from twistedkv.agent.http.consul.exposedkeys import ExposedKeys
 from twistedkv.agent.http.consul.filters import Subject, parse_filter
 from twistedkv.agent.http.consul.keyroutes import KeyRoutes
-from twistedkv.agent.http.consul.query import NO_SESSIONS, ConsulQuery, ConsulRequestError
+from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
 from twistedkv.agent.http.consul.records import agent, member, node_id
 from twistedkv.agent.http.consul.registry import AgentRegistry
+from twistedkv.agent.http.consul.sessionroutes import SESSION_READS, SESSION_WRITES, SessionRoutes
+from twistedkv.agent.http.consul.sessionstore import ClusterSessions
 from twistedkv.agent.http.replies import reply
 from twistedkv.agent.messages import say
 from twistedkv.agent.nodes import DEFAULT_DATACENTER, Node, default_node
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import Code, KVError
+from twistedkv.scheduling.deferreds import first_of
 from twistedkv.scheduling.slices import at_once
 from twistedkv.scheduling.turns import Slicer
 
 MAX_BODY_BYTES: Final = 512 << 10
+# After an outage of this length, the reads of a lock's holder fail. A failover is shorter, and the shortest session
+# lasts for at least 15 s more if it is renewed after half its TTL, as Go's client does.
+MAX_OUTAGE_S: Final = 5.0
 
 # As in Consul, a wait is extended by up to this share, so that clients that began together do not return together.
 _JITTER: Final = 1 / 16
@@ -72,11 +80,12 @@ _LEADER, _PEERS = ["status", "leader"], ["status", "peers"]
 _ONLY_THESE: Final = (
     "This is twistedkv. Of Consul's API it answers only GET of services, nodes and checks below /v1/catalog/ and "
     "/v1/health/, and of /v1/agent/self, /v1/agent/members and /v1/status/; with --consul-register, the routes for "
-    "registration; and with --consul-kv, /v1/kv/. `tkv help consul` lists them."
+    "registration; and with --consul-kv, /v1/kv/, /v1/txn and /v1/session/. `tkv help consul` lists them."
 )
 _REGISTRATION_IS_OFF: Final = "This is twistedkv. To register services, start tkv service serve with --consul-register."
-_KEYS_ARE_OFF: Final = "This is twistedkv. To read and write keys, start tkv service serve with --consul-kv PREFIX."
-_NO_TXN: Final = "there is no /v1/txn, so use ?cas for one key, and `tkv txn` or an etcd client for several"
+_KEYS_ARE_OFF: Final = "This is twistedkv. For keys and sessions, start tkv service serve with --consul-kv PREFIX."
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +95,7 @@ class ConsulSettings:
     Attributes:
         registry: None unless applications may register services.
         token: what they must send for that and for keys; empty if they need none.
-        keys: None unless applications may read and write keys.
+        keys, sessions: None unless applications may read and write keys.
     """
 
     datacenter: str = DEFAULT_DATACENTER
@@ -94,6 +103,7 @@ class ConsulSettings:
     token: str = field(default="", repr=False)
     keys: ExposedKeys | None = None
     node: Node = field(default_factory=lambda: Node(default_node(), "127.0.0.1"))
+    sessions: ClusterSessions | None = None
 
 
 class ConsulAPI(Resource):
@@ -112,6 +122,7 @@ class ConsulAPI(Resource):
         registry = settings.registry
         self._agent = None if registry is None else AgentRoutes(registry, self._datacenter, self._slicer)
         self._keys = None if settings.keys is None else KeyRoutes(settings.keys)
+        self._sessions = None if settings.sessions is None else SessionRoutes(settings.sessions)
         self._lists = ListCache(catalog, self._datacenter, self._node)
         self._queries = BlockingQueries[ListKey](catalog, clock, lambda list_key: self._lists.get(list_key).index)
         self._next_report_s = 0.0
@@ -155,6 +166,10 @@ class ConsulAPI(Resource):
         if segments[:1] == [b"kv"]:
             return await self._key_route(request, b"/".join(segments[1:]))
         path = [segment.decode(errors="replace") for segment in segments if segment]
+        if path == ["txn"]:
+            return await self._txn_route(request)
+        if path[:1] == ["session"]:
+            return await self._session_route(request, "".join(path[1:2]), "/".join(path[2:]).lower())
         if is_agent_route(path):
             return await self._agent_route(request, path[1:])
         list_key = None if path in (_AGENT, _MEMBERS, _DATACENTERS, _LEADER, _PEERS) else _list_key(path)
@@ -164,8 +179,7 @@ class ConsulAPI(Resource):
         query = _query(request)
         if list_key is not None:
             return await self._list(request, list_key, query)
-        body = orjson.dumps(self._about(request, path, query))
-        return indented(body) if query.is_pretty else body
+        return _encoded(self._about(request, path, query), query)
 
     def _about(self, request: Request, path: Sequence[str], query: ConsulQuery) -> object:
         """Answer one of the routes that have no index."""
@@ -208,8 +222,10 @@ class ConsulAPI(Resource):
         if request.method not in _READS:
             request.setHeader(b"Allow", b"GET, HEAD, PUT, DELETE")
             raise ConsulRequestError("Use GET, PUT or DELETE for keys", HTTPStatus.METHOD_NOT_ALLOWED)
-        answer = await self._keys.get(key, query, self._wait_s(query))
-        self._describe(request, query, answer.index)
+        must_fail = self._keys.must_fail_in_outage(key, query)
+        reading = self._keys.get(key, query, self._wait_s(query))
+        answer = await (self._unless_cut_off(reading) if must_fail else reading)
+        self._describe(request, replace(query, max_age_s=None) if must_fail else query, answer.index)
         if answer.body is None:
             return _without_body(request, HTTPStatus.NOT_FOUND)
         if answer.is_raw:  # A value may look like a web page.
@@ -218,6 +234,49 @@ class ConsulAPI(Resource):
             return answer.body
         return indented(answer.body) if query.is_pretty else answer.body
 
+    async def _txn_route(self, request: Request) -> bytes:
+        if self._keys is None:
+            raise ConsulRequestError(_KEYS_ARE_OFF, HTTPStatus.NOT_IMPLEMENTED)
+        query, body = self._authorized(request)
+        self._check_datacenter(query)
+        _check_method(request, b"PUT")
+        status, fields = await self._keys.transact(body)
+        request.setResponseCode(status)
+        if "KnownLeader" in fields:
+            request.setHeader(b"X-Consul-KnownLeader", b"true")
+            request.setHeader(b"X-Consul-LastContact", b"0")
+        return _encoded(fields, query)
+
+    async def _session_route(self, request: Request, route: str, name: str) -> bytes:
+        if self._sessions is None:
+            raise ConsulRequestError(_KEYS_ARE_OFF, HTTPStatus.NOT_IMPLEMENTED)
+        query, body = self._authorized(request)
+        self._check_datacenter(query)
+        if route in SESSION_WRITES:
+            _check_method(request, b"PUT")
+            return _encoded(await self._sessions.write(route, name, body), query)
+        if route not in SESSION_READS:
+            raise ConsulRequestError(_ONLY_THESE, HTTPStatus.NOT_IMPLEMENTED)
+        _check_method(request, *_READS)
+        index, sessions = await self._unless_cut_off(self._sessions.read(route, name, query, self._wait_s(query)))
+        self._describe(request, replace(query, max_age_s=None), index)
+        return _encoded(sessions, query)
+
+    async def _unless_cut_off(self, read: Coroutine[Any, Any, T]) -> T:
+        """Wait for a read, but raise ConsulRequestError once the cluster has been out of reach for too long."""
+
+        async def until_cut_off() -> None:
+            while (age_s := self._catalog.age_s if self._catalog.is_loaded else 0.0) < MAX_OUTAGE_S:
+                await deferLater(self._clock, max(MAX_OUTAGE_S - age_s, 0.1))
+            reason = "the cluster cannot be reached, so locks may be lost"
+            raise ConsulRequestError(f"No cluster leader: {reason}", HTTPStatus.INTERNAL_SERVER_ERROR)
+
+        results: list[T] = []
+        await first_of(
+            Deferred.fromCoroutine(read).addCallback(results.append), Deferred.fromCoroutine(until_cut_off())
+        )
+        return results[0]
+
     def _authorized(self, request: Request) -> tuple[ConsulQuery, bytes]:
         """The parameters and the body of a request that needs the token. Raises ConsulRequestError."""
         if error := refusal(self._token, request.uri, request.requestHeaders):
@@ -225,8 +284,9 @@ class ConsulAPI(Resource):
         content: Any = request.content
         query, body = _query(request), content.read()
         if len(body) > MAX_BODY_BYTES:
-            limit = f"{MAX_BODY_BYTES >> 10} KiB"
-            raise ConsulRequestError(f"The request is larger than {limit}", HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+            # OpenTofu splits its state if the message has the words "too large".
+            problem = f"The request is too large: the limit is {MAX_BODY_BYTES >> 10} KiB"
+            raise ConsulRequestError(problem, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
         return query, body
 
     def _status(self, request: Request, path: Sequence[str], query: ConsulQuery) -> object:
@@ -330,6 +390,17 @@ class ConsulAPI(Resource):
         return frozenset(hosts)
 
 
+def _check_method(request: Request, *allowed: bytes) -> None:
+    if request.method not in allowed:
+        request.setHeader(b"Allow", b", ".join(allowed))
+        raise ConsulRequestError(f"Use {allowed[0].decode()} for this path", HTTPStatus.METHOD_NOT_ALLOWED)
+
+
+def _encoded(value: object, query: ConsulQuery) -> bytes:
+    body = orjson.dumps(value)
+    return indented(body) if query.is_pretty else body
+
+
 def _without_body(request: Request, status: HTTPStatus) -> bytes:
     request.setResponseCode(status)
     request.responseHeaders.removeHeader(b"Content-Type")
@@ -356,8 +427,4 @@ def _list_key(path: Sequence[str]) -> ListKey:
             return ListKey(ListKind.STATE, state.lower())
         case ["health", "state", *_]:
             raise ConsulRequestError("Missing or unknown check state: use any, passing, warning or critical")
-        case ["session", *_]:
-            raise ConsulRequestError(f"This is twistedkv: {NO_SESSIONS}", HTTPStatus.NOT_IMPLEMENTED)
-        case ["txn"]:
-            raise ConsulRequestError(f"This is twistedkv: {_NO_TXN}", HTTPStatus.NOT_IMPLEMENTED)
     raise ConsulRequestError(_ONLY_THESE, HTTPStatus.NOT_IMPLEMENTED)

@@ -7,7 +7,7 @@ lease and writes nothing, and the deadline does not depend on the clock of any m
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from math import ceil
@@ -20,7 +20,7 @@ from twistedkv.agent.http.consul.checks import AgentCheck
 from twistedkv.agent.http.consul.definitions import CRITICAL, checked_status
 from twistedkv.agent.http.consul.jsonobject import JSONObject
 from twistedkv.agent.messages import say
-from twistedkv.client.concurrency.lease import keep_alive
+from twistedkv.client.concurrency.lease import renew_once
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.checks.timing import LONGEST_S
 from twistedkv.client.kv.grants import grant_lease
@@ -134,10 +134,7 @@ class TTLStore:
 
     async def _renewed(self, stored: StoredState, ttl_s: int) -> bool:
         """Renew the lease of a state, unless it has another TTL or has expired."""
-        if stored.ttl_s != ttl_s:
-            return False
-        async with aclosing(keep_alive(self._channel, stored.lease_id)) as responses:
-            return (await anext(responses)).TTL > 0
+        return stored.ttl_s == ttl_s and await renew_once(self._channel, stored.lease_id)
 
     async def _delete(self, check_id: str) -> None:
         if check_id in self.states:

@@ -1,0 +1,239 @@
+"""Sessions and locks of Consul's API. tests/system/cli/test_consul_locks.py compares them with Consul."""
+
+from tests.support.discovery.keysagent import KeysCase, operation
+from twistedkv.agent.http.consul import sessionstore
+from twistedkv.pb.methods import LEASE_LEASES, LEASE_REVOKE
+from twistedkv.pb.rpc_pb2 import LeaseLeasesRequest, LeaseRevokeRequest
+
+
+class SessionsCase(KeysCase):
+    def exists(self, session):
+        return self.stored(f"consul/sessions/{session}") is not None
+
+    def renew(self, session):
+        return self.finish(self.begin_put(f"session/renew/{session}")).status
+
+    def destroy(self, session):
+        self.assertIs(self.finish(self.begin_put(f"session/destroy/{session}")).json, True)
+
+    def expire(self, session):
+        """End a session without the help of an agent."""
+        self.call(LEASE_REVOKE, LeaseRevokeRequest(ID=self.stored(f"consul/sessions/{session}").lease))
+
+    def acquire(self, session, key="c/a"):
+        return self.write(f"{key}?acquire={session}&flags=7")
+
+    def holder(self, key="c/a"):
+        return self.entry(key).get("Session")
+
+    def assert_ends_between(self, session, earliest_s, latest_s):
+        self.cluster.advance(earliest_s)
+        self.assertTrue(self.exists(session))
+        self.cluster.advance(latest_s - earliest_s)
+        self.assertFalse(self.exists(session))
+
+
+class LifetimeTests(SessionsCase):
+    def test_session_ends_after_twice_its_ttl(self):
+        for fields, earliest_s, latest_s in (
+            ({"ttl": "10s"}, 19.5, 22),
+            ({"TTL": "20s", "Checks": []}, 39.5, 42),
+            ({"TTL": "20s"}, 39.5, 52),
+        ):
+            session = self.session(**fields)
+            self.cluster.advance(15)
+            self.assertEqual(self.renew(session), 200)
+            self.assert_ends_between(session, earliest_s, latest_s)
+            self.assertEqual(self.renew(session), 404)
+
+    def test_session_ends_with_its_machine_unless_it_has_no_check(self):
+        without_ttl, long, unchecked = self.session(), self.session(TTL="1h"), self.session(NodeChecks=[])
+        self.cluster.advance(61)
+        self.stop()
+        self.assert_ends_between(without_ttl, 20, 32)
+        self.assertEqual((self.exists(long), self.exists(unchecked)), (False, True))
+
+    def test_lock_holds_across_a_restart_of_the_agent(self):
+        session = self.session()
+        self.acquire(session)
+        self.stop()
+        self.cluster.advance(19)
+        self.restart()
+        self.cluster.advance(60)
+        self.assertEqual((self.holder(), self.acquire(self.session())), (session, False))
+
+    def test_sessions_of_other_nodes_are_not_renewed(self):
+        session = self.session()
+        self.stop()
+        self.create()
+        self.sessions.node = "n2"
+        self.start()
+        self.assert_ends_between(session, 20, 32)
+
+    def test_renewals_resume_after_an_outage(self):
+        session = self.session()
+        self.cluster.stop(1)
+        self.cluster.advance(10)
+        self.assertEqual(self.renew(session), 500)
+        self.cluster.advance(10)
+        self.cluster.down.clear()
+        self.cluster.advance(40)
+        self.assertTrue(self.exists(session))
+
+    def test_destroyed_session_leaves_nothing(self):
+        self.patch(sessionstore, "MAX_KEPT_SESSIONS", 1)
+        for _ in range(2):
+            session = self.session(TTL="1h")
+            self.assertEqual(self.finish(self.begin_put("session/create")).status, 429)
+            self.destroy(session)
+        self.assertEqual((self.stored_keys(), list(self.call(LEASE_LEASES, LeaseLeasesRequest()).leases)), ([], []))
+
+    def test_unsupported_sessions_are_refused(self):
+        for fields in (
+            {"Checks": ["serfHealth", "service:web"]},
+            {"ServiceChecks": [{"ID": "service:web"}]},
+            {"Node": "n2"},
+            {"LockDelay": "-1s"},
+            {"Name": "a" * 5000},
+        ):
+            self.assertEqual(
+                (self.finish(self.begin_put("session/create", fields)).status, self.stored_keys()), (400, [])
+            )
+
+    def test_blocking_queries(self):
+        first, second = self.session(), self.session()
+        index = self.finish(self.send("session/list")).index
+        waiting = [self.send(f"session/{path}?index={index}&wait=5s") for path in ("list", f"info/{first}")]
+        self.put("c/a", "1")
+        self.assertEqual(self.answered(*waiting), [False, False])
+        self.destroy(second)
+        self.assertEqual(self.answered(*waiting), [True, False])
+        self.assertEqual([each["ID"] for each in self.received(waiting[0]).json], [first])
+        self.assertEqual(self.finish(waiting[1]).index, index)
+        self.assertEqual(self.finish(self.send(f"session/info/{second}?index={index}")).json, [])
+
+    def test_token_and_web_pages(self):
+        self.restart("secret")
+        for method, target in (("PUT", "session/create"), ("GET", "session/list"), ("PUT", "txn")):
+            self.assertEqual(self.get(target, method=method).status, 403)
+            self.assertEqual(self.get(f"{target}?token=secret", method=method, field="Origin: http://a").status, 403)
+
+
+class LockTests(SessionsCase):
+    def test_one_of_many_contenders_wins(self):
+        sessions = [self.session() for _ in range(10)]
+        attempts = [self.begin_put(f"kv/c/a?acquire={session}") for session in sessions]
+        winners = [session for session, each in zip(sessions, attempts, strict=True) if self.finish(each).json]
+        self.assertEqual((winners, self.entry("c/a")["LockIndex"]), ([self.holder()], 1))
+
+    def test_agent_releases_the_keys_of_an_expired_session(self):
+        session = self.session()
+        self.acquire(session)
+        before = self.entry("c/a")
+        waiting = self.block("c/a?consistent")
+        self.expire(session)
+        self.assertNotIn("Session", self.finish(waiting).json[0])
+        self.cluster.advance(1.1)
+        del before["Session"]
+        self.assertEqual(self.entry("c/a"), before | {"ModifyIndex": before["ModifyIndex"] + 2})
+
+    def test_keys_are_deleted_without_an_agent(self):
+        session = self.session(Behavior="delete", LockDelay="1ms")
+        for key in ("c/a", "c/b"):
+            self.acquire(session, key)
+        self.write("c/a", b"a plain write keeps the lock")
+        self.write(f"c/b?release={session}")
+        self.stop()
+        self.expire(session)
+        self.assertEqual((self.stored("c/a"), self.stored("c/b").lease), (None, 0))
+        self.restart()
+        self.assertTrue(self.acquire(self.session()))
+
+    def test_lock_delay_outlasts_deletions_and_restarts(self):
+        for behavior, target in (("release", "c/a"), ("release", "c/?recurse"), ("delete", "c/a")):
+            first, second = self.session(Behavior=behavior, LockDelay="5s"), self.session()
+            self.assertTrue(self.acquire(first))
+            self.expire(first)
+            self.ask(target, "DELETE")
+            self.restart()
+            self.cluster.advance(4)
+            self.assertFalse(self.acquire(second))
+            self.cluster.advance(2)
+            self.assertEqual([self.acquire(second), self.write(f"c/a?release={second}")], [True, True])
+
+    def test_lock_delay_below_a_second(self):
+        first, second = self.session(LockDelay="500ms"), self.session()
+        self.acquire(first)
+        self.expire(first)
+        attempt = self.begin_put(f"kv/c/a?acquire={second}")
+        self.cluster.advance(0.3)
+        self.assertEqual((self.answered(attempt), self.finish(attempt).json), ([False], True))
+
+    def test_check_session_fails_if_the_session_ends_before_the_commit(self):
+        session = self.session()
+        self.acquire(session)
+        read = self.keys.channel.unary
+
+        async def read_and_expire(*arguments):
+            self.keys.channel.unary = read
+            response = await read(*arguments)
+            self.expire(session)
+            return response
+
+        self.keys.channel.unary = read_and_expire
+        response = self.transact(operation("check-session", "c/a", Session=session), operation("set", "c/b"))
+        self.assertEqual((response.status, self.stored("c/b")), (409, None))
+
+    def test_tkv_changes_only_the_value(self):
+        first, second = self.session(), self.session()
+        self.acquire(second)
+        earlier = self.entry("c/a")["ModifyIndex"]
+        self.write(f"c/a?release={second}")
+        self.write(f"c/a?acquire={first}&flags=7", b"held")
+        self.delete("c/a")
+        self.assertEqual((self.ask("c/a").status, self.acquire(second)), (404, False))
+        self.put("c/a", "other")
+        self.assertEqual((self.holder(), self.entry("c/a")["Flags"], self.acquire(second)), (first, 7, False))
+        self.tkv("revert", "--prefix", "c", f"--to={earlier}", "--yes")  # This prefix includes consul/.
+        self.assertEqual((self.stored("c/a").value, self.holder(), self.acquire(second)), (b"v", first, False))
+
+    def test_key_that_tkv_has_changed_is_still_deleted_with_its_session(self):
+        session = self.session(Behavior="delete", LockDelay=0)
+        self.acquire(session)
+        self.put("c/a", "other")
+        self.destroy(session)
+        self.assertEqual(self.stored_keys(), [])
+
+    def test_holder_learns_of_an_outage_long_before_its_session_ends(self):
+        session = self.session(TTL="10s")
+        self.acquire(session)
+        index = self.finish(self.send("session/list")).index
+        monitors = [self.block(target) for target in ("c/a?consistent", "c/a?", "c/?recurse")]
+        monitors.append(self.send(f"session/info/{session}?index={index}"))
+        others = [self.block(target) for target in ("c/a?stale", "c/b?")]
+        self.cluster.silent.add(1)
+        self.cluster.advance(5.5)
+        self.assertEqual([self.received(each).status for each in monitors], [500] * 4)
+        self.assertEqual((self.answered(*others), self.get("kv/c/a?consistent").status), ([False] * 2, 500))
+        self.cluster.silent.clear()
+
+    def test_short_interruption_does_not_disturb_the_holder(self):
+        self.acquire(self.session())
+        monitor = self.block("c/a?consistent")
+        self.cluster.stop(1)
+        self.cluster.advance(2)
+        self.cluster.down.clear()
+        self.cluster.advance(20)
+        self.assertEqual(self.answered(monitor), [False])
+
+    def test_blocking_query_waits_for_a_watch_of_locks_that_lags(self):
+        first, second = self.session(), self.session()
+        self.acquire(first)
+        waiting, watch = self.block("c/?recurse"), self.keys.mirrors[0]._watch
+        lag = self.patch(watch._watchers[-1], "_receive", lambda response: None)
+        self.acquire(second, "c/b")
+        self.cluster.advance(1)
+        self.assertEqual((self.ask("c/b?stale&raw").status, self.answered(waiting)), (200, [False]))
+        lag.restore()
+        self.cluster.disconnect(1)
+        self.assertEqual([each["Session"] for each in self.finish(waiting).json], [first, second])

@@ -1,0 +1,193 @@
+"""Creates, renews and destroys sessions, each of which is a key with a lease.
+
+=========================== ========================== ======================================================
+Session                     Lease                      Renewed by
+=========================== ========================== ======================================================
+TTL, no check               twice the TTL              the client
+short TTL, ``serfHealth``   twice the TTL              the client, which dies with its machine
+no TTL, ``serfHealth``      :data:`NODE_LEASE_S`       the agent
+long TTL, ``serfHealth``    :data:`NODE_LEASE_S`       the agent, as long as the client renews a second lease
+no TTL, no check            does not expire            nobody
+=========================== ========================== ======================================================
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from http import HTTPStatus
+from typing import Final
+from uuid import uuid4
+
+from twisted.internet import defer
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.task import deferLater
+
+from twistedkv.agent.http.consul.keytable import KeyOrPrefix, StoredKey
+from twistedkv.agent.http.consul.query import ConsulRequestError
+from twistedkv.agent.http.consul.releases import release_due
+from twistedkv.agent.http.consul.sessions import Session
+from twistedkv.client.concurrency.lease import renew_once
+from twistedkv.client.concurrency.task import PersistentTask
+from twistedkv.client.kv.grants import grant_lease, revoke_lease
+from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.kv.watcher import Watcher, cancel_error
+from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import CompactedError, KVError, PermissionDeniedError
+from twistedkv.keyspace.consulkeys import LOCKS, SESSIONS
+from twistedkv.pb.methods import LEASE_TIME_TO_LIVE, PUT
+from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, WatchCreateRequest
+
+NODE_LEASE_S: Final = 30
+MAX_KEPT_SESSIONS: Final = 10_000  # The agent renews at most this many.
+
+_RENEWAL_INTERVAL_S: Final = NODE_LEASE_S / 3
+_RETRY_S: Final = 1.0
+_LONGEST_LEASE_S: Final = 9_000_000_000  # This is the server's limit, 285 years.
+
+
+@dataclass(frozen=True, slots=True)
+class StoredSession:
+    """A session in the cluster."""
+
+    id: str
+    session: Session
+    lease: int
+    revision: int
+
+    def fields(self) -> dict[str, object]:
+        """Consul's JSON for the session."""
+        return {"ID": self.id, **self.session.fields(), "CreateIndex": self.revision, "ModifyIndex": self.revision}
+
+
+class ClusterSessions(PersistentTask):
+    """The sessions of all agents. Those of this node are renewed until the end of the ``async with`` block.
+
+    They are then left to expire, because applications keep their locks while the agent restarts.
+    """
+
+    prefix = SESSIONS
+
+    def __init__(self, channel: Channel, node: str) -> None:
+        super().__init__(channel, "read the sessions")
+        self.node = node
+        self._kept: dict[str, Deferred[None]] = {}
+
+    async def create(self, session: Session) -> str:
+        """Store a session, and return its ID."""
+        if _is_kept(session) and len(self._kept) >= MAX_KEPT_SESSIONS:
+            problem = f"This agent already renews {MAX_KEPT_SESSIONS} sessions; destroy those that are not in use"
+            raise ConsulRequestError(problem, HTTPStatus.TOO_MANY_REQUESTS)
+        session_id, leases = str(uuid4()), []
+        try:
+            for ttl_s in _lease_ttls_s(session):
+                leases.append((await grant_lease(self._channel, LeaseGrantRequest(TTL=ttl_s)))[0].ID)
+            session = replace(session, ttl_lease=leases[1]) if len(leases) > 1 else session
+            request = PutRequest(key=SESSIONS + session_id.encode(), value=session.encoded(), lease=leases[0])
+            revision = (await self._channel.unary(PUT, request)).header.revision
+        except (KVError, CancelledError):
+            for lease in leases:
+                Deferred.fromCoroutine(revoke_lease(self._channel, lease)).addErrback(lambda _: None)
+            raise
+        self._keep(StoredSession(session_id, session, leases[0], revision), _RENEWAL_INTERVAL_S)
+        return session_id
+
+    async def renew(self, session_id: str) -> StoredSession | None:
+        """Restart the TTL of a session. Returns None only if the cluster has confirmed that it has ended."""
+        for found in (await self.read(session_id))[0]:
+            if await renew_once(self._channel, found.session.ttl_lease or found.lease):
+                return found
+        return None
+
+    async def destroy(self, session_id: str) -> None:
+        """End a session if it exists, and release its keys."""
+        for found in (await self.read(session_id))[0]:
+            await self._destroy(found)
+        if keeping := self._kept.get(session_id):
+            keeping.cancel()
+
+    async def read(self, session_id: str = "") -> tuple[list[StoredSession], int]:
+        """Return one session, or all if the ID is empty, and the cluster's revision."""
+        reader = RangeReader(self._channel, SESSIONS + session_id.encode(), is_prefix=not session_id)
+        found = [
+            StoredSession(
+                pair.key.removeprefix(SESSIONS).decode(errors="replace"), session, pair.lease, pair.mod_revision
+            )
+            async for pair in reader.pairs()
+            if (session := Session.of(StoredKey.of(pair)))
+        ]
+        return found, reader.revision
+
+    async def until_changed(self, session_id: str, revision: int, wait_s: float) -> bool:
+        """Wait until what :meth:`read` returns changes after a revision. Returns False if the time is over before."""
+        selection = KeyOrPrefix(SESSIONS + session_id.encode(), not session_id)
+        request = WatchCreateRequest(key=selection.key, range_end=selection.range_end, start_revision=revision + 1)
+
+        async def watch() -> None:
+            with suppress(CompactedError), Watcher(self._channel, request, is_quiet=True) as watcher:
+                async for response in watcher:
+                    if response.canceled:
+                        raise cancel_error(response)
+                    if response.events:
+                        return
+
+        with suppress(defer.TimeoutError):
+            await Deferred.fromCoroutine(watch()).addTimeout(wait_s, self._channel.reactor)
+            return True
+        return False
+
+    async def _attempt(self) -> None:
+        with suppress(PermissionDeniedError):  # Sessions are optional. Each request for one reports this error.
+            for found in (await self.read())[0]:
+                if found.session.node == self.node:
+                    self._keep(found, 0)
+        self._succeeded()
+        await Deferred()
+
+    async def _clean_up(self) -> None:
+        for keeping in list(self._kept.values()):
+            keeping.cancel()
+
+    def _keep(self, found: StoredSession, pause_s: float) -> None:
+        if _is_kept(found.session) and found.id not in self._kept:
+            keeping = self._kept[found.id] = Deferred.fromCoroutine(self._renew_until_ended(found, pause_s))
+            keeping.addErrback(lambda failure: failure.trap(CancelledError)).addBoth(self._forget, found.id)
+
+    def _forget(self, result: object, session_id: str) -> object:
+        del self._kept[session_id]
+        return result
+
+    async def _renew_until_ended(self, found: StoredSession, pause_s: float) -> None:
+        """Renew a lease through any outage, because a new leader gives it its whole TTL again."""
+        while True:
+            await deferLater(self._channel.reactor, pause_s)
+            pause_s = _RETRY_S
+            with suppress(KVError):
+                if not await renew_once(self._channel, found.lease) or await self._has_expired(found.session):
+                    return await self._destroy(found)
+                pause_s = _RENEWAL_INTERVAL_S
+
+    async def _has_expired(self, session: Session) -> bool:
+        request = LeaseTimeToLiveRequest(ID=session.ttl_lease)
+        return bool(session.ttl_lease) and (await self._channel.unary(LEASE_TIME_TO_LIVE, request)).TTL < 0
+
+    async def _destroy(self, found: StoredSession) -> None:
+        lease = await self._channel.unary(LEASE_TIME_TO_LIVE, LeaseTimeToLiveRequest(ID=found.lease, keys=True))
+        for lease_id in filter(None, (found.lease, found.session.ttl_lease)):
+            await revoke_lease(self._channel, lease_id)
+        with suppress(KVError):  # The agents that expose the keys also release them.
+            await release_due(self._channel, [key.removeprefix(LOCKS) for key in lease.keys if key.startswith(LOCKS)])
+
+
+def _is_kept(session: Session) -> bool:
+    """Whether the agent renews the session's lease."""
+    return session.needs_node and not 0 < session.lifetime_s <= NODE_LEASE_S
+
+
+def _lease_ttls_s(session: Session) -> Iterator[int]:
+    """The TTLs of a session's leases. The first one is that of its keys."""
+    if _is_kept(session):
+        yield NODE_LEASE_S
+    if session.lifetime_s or not session.needs_node:
+        yield session.lifetime_s or _LONGEST_LEASE_S
