@@ -1,4 +1,4 @@
-"""Real applications that were written for Consul register and read keys through ``tkv service serve``.
+"""Real applications that were written for Consul register, read keys and take locks through ``tkv service serve``.
 
 ``make test-applications`` runs these tests; :mod:`tests.applications.programs` builds the applications.
 """

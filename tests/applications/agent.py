@@ -12,6 +12,7 @@ from typing import Final
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.relay import Relay
 
 HOST: Final = "127.0.0.1"
 TOKEN: Final = "the-token-of-these-tests"
@@ -38,9 +39,9 @@ class AgentCase(CommandCase):
         self.addCleanup(process.kill)
         return process
 
-    def listen(self, port: int, command: Sequence[str]) -> subprocess.Popen[bytes]:
+    def listen(self, port: int, command: Sequence[str], **variables: str) -> subprocess.Popen[bytes]:
         """Start a program, and wait until it accepts connections on ``port``."""
-        process = self.launch(log := self.directory / f"{port}.log", command)
+        process = self.launch(log := self.directory / f"{port}.log", command, **variables)
 
         def is_listening() -> bool:
             self.assertIsNone(process.poll(), log.read_text()[-5000:])
@@ -50,9 +51,17 @@ class AgentCase(CommandCase):
         until(f"{command[0]} listens", is_listening)
         return process
 
-    def start_agent(self, port: int, *options: str) -> subprocess.Popen[bytes]:
-        """Start an agent that accepts registrations."""
-        return self.listen(port, [*SERVICE_COMMAND, "serve", f"--http={HOST}:{port}", "--consul-register", *options])
+    def start_agent(self, port: int, *options: str, relay: Relay | None = None) -> subprocess.Popen[bytes]:
+        """Start an agent that accepts registrations. It reaches the member through ``relay``, if that is given."""
+        command = [*SERVICE_COMMAND, "serve", f"--http={HOST}:{port}", "--consul-register", *options]
+        endpoint = self.server.endpoint if relay is None else f"https://{HOST}:{relay.port}"
+        return self.listen(port, command, ETCDCTL_ENDPOINTS=endpoint)
+
+    def start_relay(self) -> Relay:
+        """Start a proxy for the member, with which the test can cut an agent off."""
+        relay = Relay((HOST, self.server.port))
+        self.addCleanup(relay.close)
+        return relay
 
     def start_secure_agent(self, port: int, *options: str) -> dict[str, str]:
         """Start an agent with TLS and a token, and return the variables with which a Go program trusts it."""

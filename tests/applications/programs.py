@@ -1,6 +1,7 @@
 """Builds the applications outside the checkout, once for each version of their sources.
 
-``python -m tests.applications.programs`` builds all of them. It needs Maven, Java 17 or later, and Go 1.21 or later.
+``python -m tests.applications.programs`` builds all of them. It needs Maven, Java 17 or later, Go 1.21 or later,
+and micromamba.
 """
 
 from __future__ import annotations
@@ -14,11 +15,14 @@ from pathlib import Path
 from typing import Final
 
 from tests.support.install.cache import build_once, cached
+from tests.support.install.conda import install
 from tests.support.programs import require
 
 # For each release of Spring Cloud Consul, the releases of Spring Boot and Spring Cloud.
 _SPRING: Final = {"4.3": ("3.5.16", "2025.0.0"), "5.1": ("4.2.0", "2026.0.0")}
 _TEMPLATE_RELEASE: Final = "v0.39.1"
+_OPENTOFU_RELEASE: Final = "1.11.5"
+_PATRONI_RELEASE: Final = "4.1.6"
 _MAVEN_GOALS: Final = (
     "org.apache.maven.plugins:maven-compiler-plugin:3.14.1:compile",
     "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies",
@@ -53,6 +57,25 @@ def consul_template() -> Path:
     return directory / "consul-template"
 
 
+def opentofu() -> Path:
+    """Return the path of OpenTofu from conda-forge."""
+    directory = cached(f"opentofu-{_OPENTOFU_RELEASE}")
+    build_once(directory, lambda target: install(target, f"opentofu={_OPENTOFU_RELEASE}"))
+    return directory / "bin" / "tofu"
+
+
+def patroni_packages() -> Path:
+    """Return a directory for ``PYTHONPATH`` that has Patroni and its dependencies."""
+
+    def build(directory: Path) -> None:
+        packages = (f"patroni[consul]=={_PATRONI_RELEASE}", "psycopg[binary]")
+        command = [sys.executable, "-m", "pip", "install", "--quiet", f"--target={directory}", *packages]
+        subprocess.run(command, stdin=subprocess.DEVNULL, timeout=1200, check=True)
+
+    build_once(directory := cached(f"patroni-{_PATRONI_RELEASE}-{sys.implementation.cache_tag}"), build)
+    return directory
+
+
 def _built(folder: str, tool: str, package: str, *arguments: str) -> Path:
     """Return a copy of ``folder`` in the cache, in which ``tool`` from the Debian ``package`` has run."""
     sources = sorted(filter(Path.is_file, (Path(__file__).parent / folder).iterdir()))
@@ -74,5 +97,7 @@ if __name__ == "__main__":
             spring_class_path(release)
         go_program()
         consul_template()
+        opentofu()
+        patroni_packages()
     except (OSError, subprocess.SubprocessError) as error:
         sys.exit(f"cannot build the applications: {error}")

@@ -32,6 +32,12 @@ WAIT_S = 60
 UNSAFE = "-c fsync=off -c full_page_writes=off -c shared_buffers=16MB"  # Most tests do not need durability.
 
 
+def tools_directory() -> Path:
+    """The directory with PostgreSQL's programs."""
+    debian = min(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None)  # which is not on the PATH
+    return Path(shutil.which("initdb") or debian or require("initdb", package="postgresql")).resolve().parent
+
+
 class Server:
     """A server that a test starts for itself, because it stops or kills it.
 
@@ -40,8 +46,7 @@ class Server:
     """
 
     def __init__(self, settings: str = UNSAFE) -> None:
-        debian = min(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None)  # which is not on the PATH
-        self._tools = Path(shutil.which("initdb") or debian or require("initdb", package="postgresql")).parent
+        self._tools = tools_directory()
         self._settings = settings
         self._user = unprivileged()
         self.directory = Path(mkdtemp(prefix="twistedkv-postgresql-"))
