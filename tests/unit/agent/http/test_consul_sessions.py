@@ -80,6 +80,17 @@ class LifetimeTests(SessionsCase):
         self.cluster.advance(40)
         self.assertTrue(self.exists(session))
 
+    def test_many_sessions_share_streams(self):
+        sessions = [self.session() for _ in range(100)]
+        self.expire(sessions[0])
+        self.restart()
+        streams, stream = [], self.keys.channel.stream
+        self.patch(self.keys.channel, "stream", lambda *a, **k: streams.append(a) or stream(*a, **k))
+        self.expire(sessions[1])
+        self.cluster.advance(45)
+        self.assertEqual([self.exists(each) for each in sessions], [False] * 2 + [True] * 98)
+        self.assertEqual((len(self.sessions._kept), len(streams) < 200), (98, True))
+
     def test_destroyed_session_leaves_nothing(self):
         self.patch(sessionstore, "MAX_KEPT_SESSIONS", 1)
         for _ in range(2):

@@ -13,6 +13,6 @@ definition that other agents need, such as the ID. ``maintenance`` disables sing
 For keys, ``keyroutes`` has the routes, and ``exposedkeys`` keeps their indexes. ``keymirror`` follows one prefix into a
 ``keytable``. ``operations`` has the effects of writes and locks, which ``transactions`` commits.
 
-For sessions, ``sessionroutes`` has the routes, ``sessions`` their definitions, and ``sessionstore`` their leases.
-``releases`` frees the keys of a session that has ended.
+For sessions, ``sessionroutes`` has the routes, ``sessions`` their definitions, and ``sessionstore`` their leases, some
+of which ``renewer`` keeps alive. ``releases`` frees the keys of a session that has ended.
 """

@@ -27,6 +27,7 @@ from twisted.internet.task import deferLater
 from twistedkv.agent.http.consul.keytable import KeyOrPrefix, StoredKey
 from twistedkv.agent.http.consul.query import ConsulRequestError
 from twistedkv.agent.http.consul.releases import release_due
+from twistedkv.agent.http.consul.renewer import LeaseRenewer
 from twistedkv.agent.http.consul.sessions import Session
 from twistedkv.client.concurrency.lease import renew_once
 from twistedkv.client.concurrency.task import PersistentTask
@@ -38,12 +39,14 @@ from twistedkv.errors import CompactedError, KVError, PermissionDeniedError
 from twistedkv.keyspace.consulkeys import LOCKS, SESSIONS
 from twistedkv.pb.methods import LEASE_TIME_TO_LIVE, PUT
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, WatchCreateRequest
+from twistedkv.scheduling.deferreds import all_of, first_of
+from twistedkv.scheduling.slices import in_slices
 
 NODE_LEASE_S: Final = 30
 MAX_KEPT_SESSIONS: Final = 10_000  # The agent renews at most this many.
 
-_RENEWAL_INTERVAL_S: Final = NODE_LEASE_S / 3
-_RETRY_S: Final = 1.0
+_INTERVAL_S: Final = NODE_LEASE_S / 3
+_CONCURRENT_CHECKS: Final = 100
 _LONGEST_LEASE_S: Final = 9_000_000_000  # This is the server's limit, 285 years.
 
 
@@ -62,17 +65,15 @@ class StoredSession:
 
 
 class ClusterSessions(PersistentTask):
-    """The sessions of all agents. Those of this node are renewed until the end of the ``async with`` block.
-
-    They are then left to expire, because applications keep their locks while the agent restarts.
-    """
+    """The sessions of all agents. Those of this node are renewed until the end of the ``async with`` block."""
 
     prefix = SESSIONS
 
     def __init__(self, channel: Channel, node: str) -> None:
         super().__init__(channel, "read the sessions")
         self.node = node
-        self._kept: dict[str, Deferred[None]] = {}
+        self._kept: dict[int, StoredSession] = {}  # The sessions that this agent renews, by their leases.
+        self._renewer = LeaseRenewer(channel, _INTERVAL_S, self._forget)
 
     async def create(self, session: Session) -> str:
         """Store a session, and return its ID."""
@@ -90,7 +91,7 @@ class ClusterSessions(PersistentTask):
             for lease in leases:
                 Deferred.fromCoroutine(revoke_lease(self._channel, lease)).addErrback(lambda _: None)
             raise
-        self._keep(StoredSession(session_id, session, leases[0], revision), _RENEWAL_INTERVAL_S)
+        self._keep(StoredSession(session_id, session, leases[0], revision))
         return session_id
 
     async def renew(self, session_id: str) -> StoredSession | None:
@@ -104,8 +105,6 @@ class ClusterSessions(PersistentTask):
         """End a session if it exists, and release its keys."""
         for found in (await self.read(session_id))[0]:
             await self._destroy(found)
-        if keeping := self._kept.get(session_id):
-            keeping.cancel()
 
     async def read(self, session_id: str = "") -> tuple[list[StoredSession], int]:
         """Return one session, or all if the ID is empty, and the cluster's revision."""
@@ -141,41 +140,41 @@ class ClusterSessions(PersistentTask):
         with suppress(PermissionDeniedError):  # Sessions are optional. Each request for one reports this error.
             for found in (await self.read())[0]:
                 if found.session.node == self.node:
-                    self._keep(found, 0)
+                    self._keep(found)
         self._succeeded()
-        await Deferred()
+        await first_of(Deferred.fromCoroutine(self._renewer.run()), Deferred.fromCoroutine(self._destroy_expired()))
 
     async def _clean_up(self) -> None:
-        for keeping in list(self._kept.values()):
-            keeping.cancel()
+        """Leave the sessions to expire, because applications keep their locks while the agent restarts."""
 
-    def _keep(self, found: StoredSession, pause_s: float) -> None:
-        if _is_kept(found.session) and found.id not in self._kept:
-            keeping = self._kept[found.id] = Deferred.fromCoroutine(self._renew_until_ended(found, pause_s))
-            keeping.addErrback(lambda failure: failure.trap(CancelledError)).addBoth(self._forget, found.id)
+    def _keep(self, found: StoredSession) -> None:
+        if _is_kept(found.session):
+            self._kept[found.lease] = found
+            self._renewer.add(found.lease)
 
-    def _forget(self, result: object, session_id: str) -> object:
-        del self._kept[session_id]
-        return result
+    def _forget(self, lease: int) -> None:
+        self._kept.pop(lease, None)
+        self._renewer.discard(lease)
 
-    async def _renew_until_ended(self, found: StoredSession, pause_s: float) -> None:
-        """Renew a lease through any outage, because a new leader gives it its whole TTL again."""
+    async def _destroy_expired(self) -> None:
+        """End the sessions that this agent renews, but whose clients no longer do."""
         while True:
-            await deferLater(self._channel.reactor, pause_s)
-            pause_s = _RETRY_S
-            with suppress(KVError):
-                if not await renew_once(self._channel, found.lease) or await self._has_expired(found.session):
-                    return await self._destroy(found)
-                pause_s = _RENEWAL_INTERVAL_S
+            await deferLater(self._channel.reactor, _INTERVAL_S)
+            with_ttl = [found for found in self._kept.values() if found.session.ttl_lease]
+            for batch in in_slices(with_ttl, _CONCURRENT_CHECKS):
+                await all_of([Deferred.fromCoroutine(self._destroy_if_expired(found)) for found in batch])
 
-    async def _has_expired(self, session: Session) -> bool:
-        request = LeaseTimeToLiveRequest(ID=session.ttl_lease)
-        return bool(session.ttl_lease) and (await self._channel.unary(LEASE_TIME_TO_LIVE, request)).TTL < 0
+    async def _destroy_if_expired(self, found: StoredSession) -> None:
+        request = LeaseTimeToLiveRequest(ID=found.session.ttl_lease)
+        with suppress(KVError):  # The next round tries again.
+            if (await self._channel.unary(LEASE_TIME_TO_LIVE, request)).TTL < 0:
+                await self._destroy(found)
 
     async def _destroy(self, found: StoredSession) -> None:
         lease = await self._channel.unary(LEASE_TIME_TO_LIVE, LeaseTimeToLiveRequest(ID=found.lease, keys=True))
         for lease_id in filter(None, (found.lease, found.session.ttl_lease)):
             await revoke_lease(self._channel, lease_id)
+        self._forget(found.lease)
         with suppress(KVError):  # The agents that expose the keys also release them.
             await release_due(self._channel, [key.removeprefix(LOCKS) for key in lease.keys if key.startswith(LOCKS)])
 

@@ -1,0 +1,70 @@
+"""Renews thousands of leases on a few streams.
+
+Unlike a :class:`~twistedkv.client.concurrency.lease.Lease`, it gives a lease up only if a server says that it has
+ended. After an outage, a new leader gives each lease its whole TTL again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from twisted.internet import defer
+from twisted.internet.defer import Deferred
+from twisted.internet.task import deferLater
+
+from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import KVError
+from twistedkv.pb.methods import LEASE_KEEP_ALIVE
+from twistedkv.pb.rpc_pb2 import LeaseKeepAliveRequest
+from twistedkv.scheduling.deferreds import all_of
+
+_STREAMS: Final = 32  # A follower of etcd forwards the renewals of one stream one at a time.
+_ROUND_S: Final = 1.0
+
+
+class LeaseRenewer:
+    """Renews leases every ``interval_s`` or slightly sooner, and calls ``on_ended`` for those that have ended."""
+
+    def __init__(self, channel: Channel, interval_s: float, on_ended: Callable[[int], None]) -> None:
+        self._channel = channel
+        self._interval_s = interval_s
+        self._on_ended = on_ended
+        self._due_s: dict[int, float] = {}
+
+    def add(self, lease: int) -> None:
+        """Renew a lease from the next round on."""
+        self._due_s[lease] = 0.0
+
+    def discard(self, lease: int) -> None:
+        self._due_s.pop(lease, None)
+
+    async def run(self) -> None:
+        """Renew the leases until this is cancelled. Each round also repeats the renewals that have failed."""
+        clock = self._channel.reactor
+        while True:
+            due = [lease for lease, due_s in self._due_s.items() if due_s <= clock.seconds() + _ROUND_S]
+            self._channel.random.shuffle(due)  # A refused renewal ends its stream, so the next ones must vary.
+            shares = filter(None, (due[first::_STREAMS] for first in range(_STREAMS)))
+            await all_of([Deferred.fromCoroutine(self._renew(share)) for share in shares])
+            await deferLater(clock, _ROUND_S)
+
+    async def _renew(self, leases: Sequence[int]) -> None:
+        clock = self._channel.reactor
+        next_s = clock.seconds() + self._interval_s
+        with suppress(KVError, StopAsyncIteration):
+            stream = await self._channel.stream(LEASE_KEEP_ALIVE, require_leader=True)
+            try:
+                for lease in leases:
+                    stream.send(LeaseKeepAliveRequest(ID=lease))
+                for _ in leases:
+                    response = await Deferred.fromCoroutine(stream.__anext__()).addTimeout(self._interval_s / 2, clock)
+                    if response.TTL <= 0:
+                        self._on_ended(response.ID)
+                    elif response.ID in self._due_s:
+                        self._due_s[response.ID] = next_s
+            except defer.TimeoutError:
+                stream.abandon()
+            finally:
+                stream.cancel()
