@@ -16,6 +16,8 @@ from typing import Final, NamedTuple
 
 import orjson
 
+from twistedkv.pb.kv_pb2 import KeyValue
+
 ATTRIBUTES: Final = b"consul/key-attributes/"
 LOCKS: Final = b"consul/key-locks/"
 SESSIONS: Final = b"consul/sessions/"
@@ -47,5 +49,18 @@ class KeyAttributes(NamedTuple):
                 return attributes
         return cls()
 
+    @classmethod
+    def of(cls, pair: KeyValue | None) -> KeyAttributes:
+        return cls() if pair is None else cls.parse(pair.value)
+
     def encoded(self) -> bytes:
         return orjson.dumps({name: value for name, value in zip(_FIELDS, self, strict=True) if value})
+
+
+def with_current_lock(wanted: KeyValue | None, current: KeyValue | None) -> KeyValue | None:
+    """The attributes to store in place of ``wanted``, so that a plan neither forgets a lock nor invents one."""
+    new, old = KeyAttributes.of(wanted), KeyAttributes.of(current)
+    if not (new.behavior or old.behavior):
+        return wanted
+    merged = old._replace(flags=new.flags) if old.behavior else KeyAttributes(new.flags, new.lock_index)
+    return KeyValue(value=merged.encoded())

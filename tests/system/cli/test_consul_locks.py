@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from base64 import b64encode
+from collections.abc import Iterable
 from random import Random
 from typing import Any, Final
 
@@ -13,7 +14,7 @@ from tests.support.servers import production
 from tests.support.servers.consul import start_consul
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess, free_ports
 from tests.support.servers.serving import ServeCase, request
-from twistedkv.admin.users.teams import team_grants
+from twistedkv.admin.users.teams import TeamGrant, team_grants
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 
@@ -154,13 +155,12 @@ class InvitedAgentTests(ServeCase):
     not_preset = (production.AUTHENTICATION,)
     server: ServerProcess
 
-    def add_user(self, name: str, *prefixes: str) -> None:
-        """Add a user with what ``tkv user invite`` grants for these prefixes."""
+    def add_user(self, name: str, grants: Iterable[TeamGrant]) -> None:
         call = self.client(self.server).call
         call(pb.AuthUserAddRequest(name=name, password="secret"))
         call(pb.AuthRoleAddRequest(name=name))
         call(pb.AuthUserGrantRoleRequest(user=name, role=name))
-        for grant in team_grants(prefixes, []):
+        for grant in grants:
             permission = Permission(permType=grant.kind, key=grant.keys[0], range_end=grant.keys[1])
             call(pb.AuthRoleGrantPermissionRequest(name=name, perm=permission))
 
@@ -173,9 +173,9 @@ class InvitedAgentTests(ServeCase):
         """Two invited agents share a lock. One with the permissions of release 1.1 works, but refuses locks."""
         (self.server,) = self.start(TwistedkvProcess, options=["--bcrypt-cost=4"], plaintext=True)
         for node in ("n1", "n2"):
-            self.add_user(node, "app/", f"consul/agents/{node}/")
-        self.add_user("n3", "app/")
-        self.add_user("root")
+            self.add_user(node, team_grants(["app/", f"consul/agents/{node}/"], []))
+        self.add_user("n3", [grant for grant in team_grants(["app/"], []) if not grant.prefix.startswith(b"consul/")])
+        self.add_user("root", [])
         self.tkv("auth", "enable")
         first, second = self.serve_as("n1"), self.serve_as("n2")
         holder, other = first.session.create("job", lock_delay=0, ttl=60), second.session.create(behavior="delete")

@@ -46,9 +46,9 @@ class GrantTests(SynchronousTestCase):
         self.assertFalse(any(grant.conflicts_with(each) for grant in own for each in permissions))
 
     def test_agent_with_keys(self):
-        """Only an agent gets the flags and locks of its prefixes, and the sessions, which are no conflict."""
-        own = {b"consul/key-attributes/a/", b"consul/key-locks/a/", b"consul/sessions/"}
-        for prefixes, expected in ((["a", "consul/agents/n1/"], own), (["a"], set()), (["consul/agents/n1/"], set())):
+        """A prefix comes with its flags and locks. Only agents get the sessions, which are no conflict."""
+        own = {b"consul/key-attributes/a/", b"consul/key-locks/a/"}
+        for prefixes, expected in ((["a"], own), (["consul/agents/n1/"], {b"consul/sessions/"})):
             granted = {grant.prefix for grant in team_grants(prefixes, [])}
             self.assertEqual({each for each in granted if each.startswith((b"consul/key", b"consul/s"))}, expected)
         first, second = (team_grants([name, f"consul/agents/{name}/"], []) for name in "ab")

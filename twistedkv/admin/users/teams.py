@@ -18,7 +18,6 @@ from twistedkv.pb.keys import FROM_KEY, prefix_end
 
 _DISCOVERY: Final = (SERVICES, STATUSES)
 _SHARED: Final = (*_DISCOVERY, RESTARTS.encode())  # Each team gets only a part of these prefixes.
-_OWN: Final = "settings, locks and elections"
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +35,7 @@ class TeamGrant:
 
     def conflicts_with(self, other: Permission) -> bool:
         """Whether another role's permission reaches keys that should be the team's own. All teams read services."""
-        if self.prefix.startswith((ATTRIBUTES, LOCKS, SESSIONS)):  # The team's own prefix is reported instead.
+        if self.prefix.startswith((ATTRIBUTES, LOCKS, SESSIONS)):  # Only the keys themselves are reported.
             return False
         if self.kind == Permission.READ or (
             other.permType == Permission.READ and self.prefix.startswith((*_SHARED, NODES))
@@ -53,11 +52,6 @@ def team_grants(prefixes: Sequence[str], services: Sequence[str]) -> list[TeamGr
         ValueError: a team cannot have such a prefix or service.
     """
     grants = [grant for prefix in prefixes for grant in _prefix_grants(prefix)]
-    if any(grant.prefix.startswith(AGENTS) for grant in grants):
-        exposed = [grant.prefix for grant in grants if grant.purpose == _OWN and not grant.prefix.startswith(AGENTS)]
-        for prefix in exposed:
-            grants += [TeamGrant(ATTRIBUTES + prefix, "Consul's flags"), TeamGrant(LOCKS + prefix, "Consul's locks")]
-        grants += [TeamGrant(SESSIONS, "Consul's sessions, which all agents share")] if exposed else []
     for service in services:
         grants.append(TeamGrant(prefix_of(service), f"registering {service}"))
         grants.append(TeamGrant(STATUSES + service.encode() + b"/", f"health checks and maintenance of {service}"))
@@ -78,10 +72,14 @@ def _prefix_grants(text: str) -> Iterator[TeamGrant]:
                 f"the prefix {text!r} overlaps {shared.decode()}, which all teams share; "
                 "choose another prefix, and specify services by their names"
             )
-    yield TeamGrant(prefix, _OWN)
+    yield TeamGrant(prefix, "settings, locks and elections")
     if prefix.startswith(AGENTS):
         yield TeamGrant(NODES + prefix.removeprefix(AGENTS), "listing the agent's node")
         yield TeamGrant(NODES, "finding all nodes", Permission.READ)
+        yield TeamGrant(SESSIONS, "sessions of Consul's API")
+    else:  # A team that runs no agent still imports and reverts flags.
+        yield TeamGrant(ATTRIBUTES + prefix, "flags of Consul's API")
+        yield TeamGrant(LOCKS + prefix, "locks of Consul's API")
     # The lock for teams/shop/ is teams.shop/, and that for teams/shop/web/ is teams.shop.web/.
     for end in ("/", ".") if text.endswith("/") else ("",):
         yield TeamGrant(f"{RESTARTS}{group_of(text)}{end}".encode(), "rolling restarts of tkv run")

@@ -26,13 +26,13 @@ class EarlierFlags:
         self._changed: dict[bytes, KeyDifference] | None = {} if ATTRIBUTES.startswith(prefix) else None
 
     async def restore(self, reverted: KeyDifference) -> None:
-        """Add the flags of a key to the plan, if the key gets its earlier value. A current lock stays as it is."""
-        if reverted.right is None or reverted.right.lease or not reverted.differs:
+        """Add the flags of a key to the plan, unless the key is deleted, or may be skipped for its lease."""
+        if reverted.right is None or any(side is not None and side.lease for side in (reverted.left, reverted.right)):
             return
         if self._changed is None:
             self._changed = await self._read()
         if (stored := self._changed.get(reverted.key)) is not None:
-            attributes = _attributes(stored.left)._replace(flags=_attributes(stored.right).flags)
+            attributes = KeyAttributes.of(stored.left)._replace(flags=KeyAttributes.of(stored.right).flags)
             wanted = KeyValue(value=attributes.encoded()) if any(attributes) else None
             await self._planner.set(self._prefix + reverted.key, stored.left, wanted, is_own_lease=False)
 
@@ -44,10 +44,6 @@ class EarlierFlags:
                 return {
                     each.key: each
                     async for each in sides
-                    if _attributes(each.left).flags != _attributes(each.right).flags
+                    if KeyAttributes.of(each.left).flags != KeyAttributes.of(each.right).flags
                 }
         return {}
-
-
-def _attributes(pair: KeyValue | None) -> KeyAttributes:
-    return KeyAttributes() if pair is None else KeyAttributes.parse(pair.value)

@@ -17,6 +17,7 @@ from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
+from twistedkv.keyspace.consulkeys import ATTRIBUTES, with_current_lock
 from twistedkv.keyspace.plans.access import PermissionProbe, is_too_much
 from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, Plan, PlannedChange
 from twistedkv.keyspace.plans.units import AtomicUnits
@@ -152,6 +153,8 @@ class Planner:
         self, key: bytes, now: KeyValue | None, wanted: KeyValue | None, *, is_own_lease: bool
     ) -> PlannedChange | OmissionReason | None:
         """Like :meth:`set`, but only return the change, or the reason against it. None means that none is needed."""
+        if key.startswith(ATTRIBUTES):
+            wanted = with_current_lock(wanted, now)
         if _value(now) == _value(wanted):
             return None
         if now is not None and now.lease and not self.leases.live:

@@ -36,13 +36,24 @@ class FlagsTests(KeysCase):
         self.write(f"c/lock?acquire={session}&flags=7")
         self.write("c/a", b"1")
         earlier = self.entry("c/a")["ModifyIndex"]
-        self.write("c/a?flags=8", b"2")
+        self.write("c/a?flags=8", b"1")
         self.ask("c/lock", "DELETE")
         self.tkv("revert", "--prefix", "c/", f"--to={earlier}", "--yes")
         self.assertEqual(
             [(each["Flags"], "Session" in each) for each in self.ask("c/?recurse").json], [(0, False), (7, False)]
         )
         self.assertTrue(self.write(f"c/lock?acquire={self.session()}"))
+
+    def test_import_and_revert_of_everything_keep_the_lock_delay(self):
+        earlier, session = self.put("c/a", "1"), self.session()
+        self.write(f"c/a?acquire={session}&flags=7")
+        path = Path(self.mktemp())
+        path.write_text(json.dumps([{"key": "c/a", "flags": 8, "value": "MjU="}]))
+        self.tkv("import", str(path), "--yes")
+        self.assertEqual((self.entry("c/a")["Flags"], self.entry("c/a")["LockIndex"]), (8, 1))
+        self.tkv("revert", "--prefix", "c", f"--to={earlier}", "--yes")
+        self.finish(self.begin_put(f"session/destroy/{session}"))
+        self.assertEqual((self.entry("c/a")["Flags"], self.write(f"c/a?acquire={self.session()}")), (0, False))
 
     def test_import(self):
         """The flags are outside the file's folder, which must neither hide other keys there nor upset --prune."""
