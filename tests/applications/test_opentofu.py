@@ -87,6 +87,7 @@ class OpenTofuTests(AgentCase):
         (pair,) = self.tkv_json("get", "tofu/shop/state")["kvs"]
         self.tofu("apply -auto-approve -var=text=second")
         self.assertEqual(self.tofu("output -raw text"), "second")
-        self.tkv("revert", "--prefix", "tofu/shop/", f"--to={pair['mod_revision']}", "--yes")
+        for selection in (["--prefix", "tofu/shop/state/"], ["tofu/shop/state"]):
+            self.tkv("revert", *selection, f"--to={pair['mod_revision']}", "--yes")
         self.assertEqual(json.loads(self.tofu("state pull")), first)
         self.tofu("plan -detailed-exitcode -var=text=first")

@@ -2,6 +2,7 @@
 
 from tests.support.discovery.keysagent import KeysCase, operation
 from twistedkv.agent.http.consul import sessionstore
+from twistedkv.agent.http.consul.keytable import KeyOrPrefix
 from twistedkv.pb.methods import LEASE_LEASES, LEASE_REVOKE
 from twistedkv.pb.rpc_pb2 import LeaseLeasesRequest, LeaseRevokeRequest
 
@@ -105,6 +106,7 @@ class LifetimeTests(SessionsCase):
             {"ServiceChecks": [{"ID": "service:web"}]},
             {"Node": "n2"},
             {"LockDelay": "-1s"},
+            {"LockDelay": "9" * 400 + "h"},
             {"Name": "a" * 5000},
         ):
             self.assertEqual(
@@ -236,6 +238,23 @@ class LockTests(SessionsCase):
         self.cluster.down.clear()
         self.cluster.advance(20)
         self.assertEqual(self.answered(monitor), [False])
+
+    def test_read_while_the_lock_changes(self):
+        """The reads of the value, the attributes and the lock may be answered at different revisions."""
+        session, mirror = self.session(), self.keys.mirrors[0]
+        self.acquire(session)
+        lock = KeyOrPrefix(b"consul/key-locks/c/a", False)
+        revisions = mirror._revisions
+        before = self.run_now(revisions(lock))
+        self.write(f"c/a?release={session}")
+        self.cluster.advance(0.1)
+        self.put("elsewhere", "1")
+
+        async def mixed(selection):
+            return before if selection == lock else await revisions(selection)
+
+        self.patch(mirror, "_revisions", mixed)
+        self.assertIsNone(self.holder())
 
     def test_blocking_query_waits_for_a_watch_of_locks_that_lags(self):
         first, second = self.session(), self.session()

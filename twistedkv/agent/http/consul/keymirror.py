@@ -74,12 +74,13 @@ class ExposedMirror(PersistentTask):
 
     async def catch_up(self, selection: KeyOrPrefix) -> int:
         """Wait until the selected keys are as new as the cluster's, and return the cluster's revision."""
-        # A key cannot get attributes or a lock without a change of its own revision.
+        # An agent gives a key attributes or a lock only together with a new revision.
         selections = self.stored(selection)
         if not any(any(self.table.names(other)) for other in selections[1:]):
             selections = [selection]
         found = await all_of([Deferred.fromCoroutine(self._revisions(each)) for each in selections])
-        revision = max(revision for revision, _ in found)
+        # If the keys have changed between these reads, that change takes the mirror past the earliest one.
+        revision = min(revision for revision, _ in found)
 
         def has_caught_up() -> bool:
             reached = self.revision if self._watch is None or len(selections) == 1 else self._watch.complete_revision

@@ -104,7 +104,7 @@ class Session:
 def _lock_delay_ns(fields: JSONObject) -> int:
     if fields.raw("LockDelay") is None:
         return _DEFAULT_LOCK_DELAY_NS
-    delay_ns = round(fields.duration_s("LockDelay") * 1e9)
-    if not 0 <= delay_ns <= _MAX_INT64:
+    if not 0 <= (exact_ns := fields.duration_s("LockDelay") * 1e9) <= _MAX_INT64:
         raise ValueError("LockDelay is negative or too long")
+    delay_ns = round(exact_ns)
     return delay_ns * 10**9 if delay_ns < 1000 else delay_ns  # Consul takes a small number for seconds.
