@@ -67,8 +67,6 @@ class StoredSession:
 class ClusterSessions(PersistentTask):
     """The sessions of all agents. Those of this node are renewed until the end of the ``async with`` block."""
 
-    prefix = SESSIONS
-
     def __init__(self, channel: Channel, node: str) -> None:
         super().__init__(channel, "read the sessions")
         self.node = node
