@@ -62,7 +62,6 @@ class GoTests(AgentCase):
         self.put_all(stored)
         done = self.run_program("keys", **variables)
         self.assertEqual(done.returncode, 0, done.stderr)
-        unsupported = ("lock", "lock with a session", "create a session", "renew a session", "transaction")
         expected = {
             "missing": None,
             "create": [True, False],
@@ -71,7 +70,8 @@ class GoTests(AgentCase):
             "keys": ["config/shop/a b/", "config/shop/colour", "config/shop/size"],
             "delete": [False, True],
             "awaited": "blue",
-            "refused": dict.fromkeys(unsupported, True),
+            "held": [True, False, True],
+            "guarded": [True, False],
             "left": {"config/shopping": "other"},
         }
         self.assertEqual(json.loads(done.stdout), expected)

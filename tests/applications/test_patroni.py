@@ -7,6 +7,7 @@ import json
 import shutil
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
 
@@ -102,4 +103,6 @@ class PatroniTests(AgentCase):
         self.expect(n1=True, n2=False)
         self.query("n2", "INSERT INTO orders VALUES (2)")
         until("the former primary follows", lambda: self.query("n1", "SELECT max(number) FROM orders") == 2)
-        self.assertEqual(len(json.loads(self.tkv("get", "service/shop/history", "--print-value-only"))), 1)
+        history = partial(self.tkv, "get", "service/shop/history", "--print-value-only")
+        until("the failover is recorded", lambda: bool(history().strip()))
+        self.assertEqual(len(json.loads(history())), 1)

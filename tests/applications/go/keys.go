@@ -45,18 +45,26 @@ func useKeys(client *api.Client) {
 	time.AfterFunc(300*time.Millisecond, func() { must(kv.Put(pair(colour, "blue", 0), nil)) })
 	seen["awaited"] = string(result(kv.Get(colour, &api.QueryOptions{WaitIndex: meta.LastIndex})).Value)
 
-	refused := map[string]bool{}
-	_, err = must(client.LockKey(lock)).Lock(nil)
-	refused["lock"] = err != nil
-	_, err = must(client.LockOpts(&api.LockOptions{Key: lock, Session: "session-1"})).Lock(nil)
-	refused["lock with a session"] = err != nil
-	_, _, err = client.Session().Create(nil, nil)
-	refused["create a session"] = err != nil
-	_, _, err = client.Session().Renew("session-1", nil)
-	refused["renew a session"] = err != nil
-	_, _, _, err = client.Txn().Txn(api.TxnOps{{KV: &api.KVTxnOp{Verb: api.KVSet, Key: lock}}}, nil)
-	refused["transaction"] = err != nil
-	seen["refused"] = refused
+	first := must(client.LockKey(lock))
+	second := must(client.LockOpts(&api.LockOptions{Key: lock, LockTryOnce: true, LockWaitTime: time.Millisecond}))
+	held := []bool{must(first.Lock(nil)) != nil, must(second.Lock(nil)) != nil}
+	check(first.Unlock())
+	lost := must(second.Lock(nil))
+	seen["held"] = append(held, lost != nil)
+
+	session := result(kv.Get(lock, nil)).Session
+	guardedWrite := func() bool {
+		committed, _, _, err := client.Txn().Txn(api.TxnOps{
+			{KV: &api.KVTxnOp{Verb: api.KVCheckSession, Key: lock, Session: session}},
+			{KV: &api.KVTxnOp{Verb: api.KVSet, Key: size}},
+		}, nil)
+		return must(committed, err)
+	}
+	whileHeld := guardedWrite()
+	must(client.Session().Destroy(session, nil))
+	<-lost
+	seen["guarded"] = []bool{whileHeld, guardedWrite()}
+	must(kv.Delete(lock, nil))
 
 	must(kv.DeleteTree("config/shop/", nil))
 	seen["left"] = list()
