@@ -6,17 +6,16 @@ the same log have the same state. Source: etcd ``server/etcdserver/apply.go`` an
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import NamedTuple, Self
+from typing import ClassVar, NamedTuple, Self
 
 from google.protobuf.message import Message
 
 from twistedkv.errors import Code, CompactedError, CorruptError, FutureRevisionError, NoSpaceError, RPCError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.etcdserver_pb2 import Request
-from twistedkv.pb.membership_pb2 import ClusterMemberAttrSetRequest
-from twistedkv.pb.raft_internal_pb2 import InternalAuthenticateRequest, InternalRaftRequest
+from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.raft.messages import SnapshotMeta
 from twistedkv.scheduling.slices import Steps
@@ -68,6 +67,9 @@ FEATURE_LEVEL = b"twistedkvFeatureLevel"  # A key in Bucket.CLUSTER with a decim
 
 # etcd server/etcdserver/apply.go: applierV3Corrupt and applierV3Capped
 _REFUSED_WHEN_CORRUPT = ("put", "delete_range", "txn", "compaction", "lease_grant", "lease_revoke")
+_AUTH_FIELDS = [name for name in InternalRaftRequest.DESCRIPTOR.fields_by_name if name.startswith("auth_")]
+
+_Applied = ApplyResult | Steps[ApplyResult]
 
 
 class Alarms:
@@ -191,7 +193,19 @@ class Applier:
     @classmethod
     def of(cls, state: LoadedState) -> Self:
         """An applier that takes over ``state``; do not use ``state`` afterwards."""
-        applier = cls(*state[:-2])
+        applier = cls(
+            store=state.store,
+            lessor=state.lessor,
+            alarms=state.alarms,
+            membership=state.membership,
+            cluster_version=state.cluster_version,
+            downgrade=state.downgrade,
+            v2=state.v2,
+            auth=state.auth,
+            feature_level=state.feature_level,
+            registry=state.registry,
+            quotas=state.quotas,
+        )
         applier.applied_index, applier.applied_term, _ = state.applied_meta
         applier.series = state.series
         return applier
@@ -214,7 +228,7 @@ class Applier:
         """Whether requests may be refused because of an alarm or their sender."""
         return bool(self.alarms) or self.auth.enabled
 
-    def apply(self, request: InternalRaftRequest | pb.PutRequest | Transaction) -> ApplyResult | Steps[ApplyResult]:
+    def apply(self, request: InternalRaftRequest | pb.PutRequest | Transaction) -> _Applied:
         """Apply one request.
 
         Puts and transactions need no ``InternalRaftRequest`` around them, unless :attr:`is_restricted` is true.
@@ -243,49 +257,11 @@ class Applier:
             return executor.put(put)
         if self.auth.enabled:
             self.checks.entry(request)
-        if request.HasField("txn"):
-            return self._txn(Transaction.of(request.txn))
-        if request.HasField("delete_range"):
-            return executor.delete(request.delete_range)
-        if request.HasField("lease_revoke"):
-            return self._revoke(request.lease_revoke.ID)
-        response: Message | None = None
-        if request.HasField("lease_grant"):
-            response = self._grant(request.lease_grant, request.header.username)
-        elif request.HasField("lease_checkpoint"):
-            self._checkpoint(request.lease_checkpoint)
-        elif request.HasField("compaction"):
-            self.store.compact(request.compaction.revision)
-        elif request.HasField("alarm"):
-            response = self._alarm(request.alarm)
-        elif request.HasField("cluster_member_attr_set"):
-            self._set_attributes(request.cluster_member_attr_set)
-        elif request.HasField("cluster_version_set"):
-            self.cluster_version = request.cluster_version_set.ver
-            self.store.record(Bucket.CLUSTER, CLUSTER_VERSION, self.cluster_version.encode())
-            set_version(self.v2, self.cluster_version)
-        elif request.HasField("downgrade_info_set"):
-            change = request.downgrade_info_set
-            self.downgrade = Downgrade(change.ver, True) if change.enabled else Downgrade()
-            self.store.record(Bucket.CLUSTER, DOWNGRADE, self.downgrade.to_json())
-            for notify in self._downgrade_observers:
-                notify()
-        elif request.HasField("authenticate"):
-            response = self._login(request.authenticate)
-        elif field := auth_field(request):
-            response = self.auth.apply(getattr(request, field))
-            if field == "auth_user_delete":  # Below the level QUOTAS, no user has a quota.
-                self.quotas.remove_user(request.auth_user_delete.name, self.store.record)
-        elif request.HasField("range"):
-            self._raise_level(level_in(request.range))
-            self._set_series(series_in(request.range))
-            if self.feature_level >= CERTIFICATE_REGISTRY:
-                self.registry.apply(request.range, self.store.record)
-            if self.feature_level >= QUOTAS:
-                self.quotas.apply(request.range, self.auth.has_user, self.store.record)
-        else:  # Skipping an unknown entry could make this member differ from the others permanently.
-            raise NewerClusterError("its log has an unknown kind of entry")
-        return ApplyResult(self.store.revision, b"" if response is None else response.SerializeToString())
+        for field, apply in self._METHOD_OF_FIELD.items():
+            if request.HasField(field):
+                return apply(self, request)
+        # Skipping an unknown entry could make this member differ from the others permanently.
+        raise NewerClusterError("its log has an unknown kind of entry")
 
     def apply_v2(self, request: Request | ValueSet) -> V2Event | None:
         """Apply one request of the v2 API. Returns its event, or None for SYNC, which only expires keys."""
@@ -383,36 +359,96 @@ class Applier:
             self.series = series
             self.store.record(Bucket.META, META_SERIES, series.encode())
 
-    def _grant(self, request: pb.LeaseGrantRequest, user: str) -> pb.LeaseGrantResponse:
-        lease = self.lessor.grant(request.ID, request.TTL, user if self.feature_level >= QUOTAS else "")
-        self.store.record(Bucket.LEASES, record_key(lease.id), encode_record(lease))
-        return pb.LeaseGrantResponse(ID=lease.id, TTL=lease.ttl_s)
+    def _result(self, response: Message | None = None) -> ApplyResult:
+        return ApplyResult(self.store.revision, b"" if response is None else response.SerializeToString())
 
-    def _revoke(self, lease_id: int) -> Steps[ApplyResult]:
+    # --- the kinds of entries ----------------------------------------------------------------------
+
+    def _apply_txn(self, entry: InternalRaftRequest) -> Steps[ApplyResult]:
+        return self._txn(Transaction.of(entry.txn))
+
+    def _delete(self, entry: InternalRaftRequest) -> _Applied:
+        return self.executor.delete(entry.delete_range)
+
+    def _grant(self, entry: InternalRaftRequest) -> ApplyResult:
+        owner = entry.header.username if self.feature_level >= QUOTAS else ""
+        lease = self.lessor.grant(entry.lease_grant.ID, entry.lease_grant.TTL, owner)
+        self.store.record(Bucket.LEASES, record_key(lease.id), encode_record(lease))
+        return self._result(pb.LeaseGrantResponse(ID=lease.id, TTL=lease.ttl_s))
+
+    def _revoke(self, entry: InternalRaftRequest) -> Steps[ApplyResult]:
+        lease_id = entry.lease_revoke.ID
         revision = yield from self.executor.delete_keys(self.lessor.get(lease_id).keys)
         self.lessor.revoke(lease_id)
         self.store.record(Bucket.LEASES, record_key(lease_id), None)
         return ApplyResult(revision, b"")
 
-    def _checkpoint(self, request: pb.LeaseCheckpointRequest) -> None:
-        for checkpoint in request.checkpoints:
+    def _checkpoint(self, entry: InternalRaftRequest) -> ApplyResult:
+        for checkpoint in entry.lease_checkpoint.checkpoints:
             lease = self.lessor.checkpoint(checkpoint.ID, checkpoint.remaining_TTL)
             if lease is not None:
                 self.store.record(Bucket.LEASES, record_key(lease.id), encode_record(lease))
+        return self._result()
 
-    def _set_attributes(self, request: ClusterMemberAttrSetRequest) -> None:
+    def _compact(self, entry: InternalRaftRequest) -> ApplyResult:
+        self.store.compact(entry.compaction.revision)
+        return self._result()
+
+    def _set_attributes(self, entry: InternalRaftRequest) -> ApplyResult:
+        request = entry.cluster_member_attr_set
         attributes = request.member_attributes
         member = self.membership.set_attributes(request.member_ID, attributes.name, attributes.client_urls)
         if member is not None:
             self.store.record(Bucket.MEMBERS, b"%x" % member.id, member.to_json())
             set_attributes(self.v2, member)
+        return self._result()
 
-    def _login(self, request: InternalAuthenticateRequest) -> pb.AuthenticateResponse:
+    def _set_version(self, entry: InternalRaftRequest) -> ApplyResult:
+        self.cluster_version = entry.cluster_version_set.ver
+        self.store.record(Bucket.CLUSTER, CLUSTER_VERSION, self.cluster_version.encode())
+        set_version(self.v2, self.cluster_version)
+        return self._result()
+
+    def _set_downgrade(self, entry: InternalRaftRequest) -> ApplyResult:
+        change = entry.downgrade_info_set
+        self.downgrade = Downgrade(change.ver, True) if change.enabled else Downgrade()
+        self.store.record(Bucket.CLUSTER, DOWNGRADE, self.downgrade.to_json())
+        for notify in self._downgrade_observers:
+            notify()
+        return self._result()
+
+    def _login(self, entry: InternalRaftRequest) -> ApplyResult:
+        request = entry.authenticate
         self.auth.check_login(request.name)
         token = f"{request.simple_token}.{self.applied_index - 1}"  # etcd uses the index of the previous entry.
-        return pb.AuthenticateResponse(token=self._issue_token(request.name, token))
+        return self._result(pb.AuthenticateResponse(token=self._issue_token(request.name, token)))
 
-    def _alarm(self, request: pb.AlarmRequest) -> pb.AlarmResponse:
+    def _apply_auth(self, entry: InternalRaftRequest) -> ApplyResult:
+        response = self.auth.apply(getattr(entry, auth_field(entry)))
+        if entry.HasField("auth_user_delete"):  # Below the level QUOTAS, no user has a quota.
+            self.quotas.remove_user(entry.auth_user_delete.name, self.store.record)
+        return self._result(response)
+
+    def _apply_extension(self, entry: InternalRaftRequest) -> ApplyResult:
+        """Apply one of twistedkv's own entries, which are encoded as range requests.
+
+        etcd applies a range request without a change to its state, whereas an unknown kind of entry would stop it.
+        The request's ``key`` names the feature, and ``range_end`` has the payload. Each feature ignores the keys of the
+        others. DESIGN.md lists all extensions of etcd's formats.
+        """
+        request = entry.range
+        self._raise_level(level_in(request))
+        self._set_series(series_in(request))
+        if self.feature_level >= CERTIFICATE_REGISTRY:
+            self.registry.apply(request, self.store.record)
+        if self.feature_level >= QUOTAS:
+            self.quotas.apply(request, self.auth.has_user, self.store.record)
+        return self._result()
+
+    def _alarm(self, entry: InternalRaftRequest) -> ApplyResult:
+        return self._result(self._change_alarms(entry.alarm))
+
+    def _change_alarms(self, request: pb.AlarmRequest) -> pb.AlarmResponse:
         match request.action:
             case pb.AlarmRequest.GET:
                 return pb.AlarmResponse(alarms=self.alarms.listed(request.alarm))
@@ -430,3 +466,20 @@ class Applier:
         value = b"" if request.action == pb.AlarmRequest.ACTIVATE else None
         self.store.record(Bucket.ALARMS, alarm.SerializeToString(deterministic=True), value)
         return pb.AlarmResponse(alarms=[alarm])
+
+    # The method for each field of an entry other than "put". The fields are tried in this order, frequent ones first.
+    _METHOD_OF_FIELD: ClassVar[Mapping[str, Callable[[Applier, InternalRaftRequest], _Applied]]] = {
+        "txn": _apply_txn,
+        "delete_range": _delete,
+        "lease_revoke": _revoke,
+        "lease_grant": _grant,
+        "lease_checkpoint": _checkpoint,
+        "compaction": _compact,
+        "alarm": _alarm,
+        "cluster_member_attr_set": _set_attributes,
+        "cluster_version_set": _set_version,
+        "downgrade_info_set": _set_downgrade,
+        "authenticate": _login,
+        **dict.fromkeys(_AUTH_FIELDS, _apply_auth),
+        "range": _apply_extension,
+    }
