@@ -274,7 +274,26 @@ class DatabaseFiles(Protocol):
 
 
 class BackendError(Exception):
-    """The database failed or rejected a call. The message is one line that names the database and gives the reason."""
+    """The database failed or rejected a call. The message is one line that names the database and gives the reason.
+
+    Attributes:
+        advice: what the operator can do, which ``str(error)`` appends. A member that repairs its database by itself
+            logs only :attr:`without_advice`.
+    """
+
+    advice = ""
+
+    def __init__(self, *arguments: object, advice: str = "") -> None:
+        super().__init__(*arguments)
+        self.advice = advice
+
+    def __str__(self) -> str:
+        return f"{self.without_advice}; {self.advice}" if self.advice else self.without_advice
+
+    @property
+    def without_advice(self) -> str:
+        """The part of the message that says what has failed."""
+        return super().__str__()
 
 
 class DatabaseInUseError(BackendError):
@@ -301,9 +320,3 @@ class DamagedError(BackendError, MustStopError):
 
     The member stops using the database, and runs an integrity check to confirm the corruption.
     """
-
-
-def without_advice(message: str) -> str:
-    """The text of a storage error without its advice, which is meant for a database without automatic repair."""
-    reason, _, _ = message.partition("; ")
-    return reason

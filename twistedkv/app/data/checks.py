@@ -30,8 +30,8 @@ class MismatchError(BackendError):
 class TooOldError(BackendError):
     """The database ends before its WAL begins."""
 
-    def __init__(self, message: str, *, is_empty: bool) -> None:
-        super().__init__(message)
+    def __init__(self, message: str, *, advice: str, is_empty: bool) -> None:
+        super().__init__(message, advice=advice)
         self.is_empty = is_empty
 
 
@@ -121,8 +121,8 @@ def check_continues(config: Config, meta: Meta, recovered: RecoveredLog) -> None
             else "is empty or was deleted, and its write-ahead log"
         )
         raise TooOldError(
-            f"{storage} {problem} has only what came after {recovered.snapshot.index}; "
-            f"the member cannot start with it. {question}If other members have the data, "
+            f"{storage} {problem} has only what came after {recovered.snapshot.index}",
+            advice=f"the member cannot start with it. {question}If other members have the data, "
             "remove this one from the cluster and add it again with an empty database and data directory; otherwise "
             "restore a later copy of the database",
             is_empty=not applied,

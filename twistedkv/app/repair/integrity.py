@@ -23,7 +23,6 @@ from twistedkv.storage.backend import (
     DatabaseInUseError,
     UnreadableError,
     last_of,
-    without_advice,
 )
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import MissingKeyError
@@ -59,8 +58,8 @@ class IntegrityResult:
 
     @property
     def reason(self) -> str:
-        """The error in one line."""
-        return without_advice(str(self.error))
+        """The error in one line, without its advice."""
+        return "" if self.error is None else self.error.without_advice
 
 
 @dataclass(kw_only=True, eq=False)

@@ -46,7 +46,6 @@ from twistedkv.storage.backend import (
     DamagedError,
     DatabaseFiles,
     DatabaseUnavailableError,
-    without_advice,
 )
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import encrypted
@@ -127,7 +126,7 @@ class DatabaseRepairer:
             self.repair.suspect(self.repair.reason or marked or "")
         if preloader is not None:
             await preloader.finish()  # The preloaded keys are discarded, because they may be from corrupt rows.
-        _log.warn("healing: {reason}; examining the whole database", reason=without_advice(self.repair.reason))
+        _log.warn("healing: {reason}; examining the whole database", reason=self.repair.reason)
         await self.worker.run(write_marker, self.config.data_dir, self._stamp(), self.repair.reason)
         try:
             with self._keeping_the_log():

@@ -82,7 +82,7 @@ class RepairTracker:
         if not isinstance(error, DamagedError):
             return False
         self.was_running = True
-        self.suspect(str(error))
+        self.suspect(error.without_advice)
         return True
 
     def may_pass(self, error: BaseException) -> bool:

@@ -9,7 +9,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
 from twistedkv.errors import MustStopError
-from twistedkv.storage.backend import DamagedError, without_advice
+from twistedkv.storage.backend import DamagedError
 
 _log = Logger()
 
@@ -50,7 +50,7 @@ class Lifecycle:
         if self.stopped:
             return
         if failure.check(DamagedError):
-            _log.error("stopping this member: {reason}", reason=without_advice(failure.getErrorMessage()))
+            _log.error("stopping this member: {reason}", reason=failure.value.without_advice)
         elif failure.check(MustStopError):
             _log.error("stopping this member: {reason}", reason=failure.getErrorMessage())
         else:

@@ -34,8 +34,8 @@ class MixedStateError(DamagedError):
 
     def __init__(self, problem: str) -> None:
         super().__init__(
-            f"the database is damaged: {problem}, as after a dump that was inconsistent or restored only in part; "
-            "restore all tables from one consistent dump, or restore a backup"
+            f"the database is damaged: {problem}, as after a dump that was inconsistent or restored only in part",
+            advice="restore all tables from one consistent dump, or restore a backup",
         )
 
 

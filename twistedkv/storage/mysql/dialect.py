@@ -477,13 +477,12 @@ class MySQL(DirectDialect):
     def is_read_error(self, cause: BaseException | None) -> bool:
         return advice.number_of(cause) == READ_ERROR or _engine_error(cause) == errno.EIO
 
-    def _reason(self, cause: BaseException) -> str:
+    def _reason_and_advice(self, cause: BaseException) -> tuple[str, str]:
         if not (number := advice.number_of(cause)):
-            return super()._reason(cause)
+            return super()._reason_and_advice(cause)
         reason = " ".join(str(cause.args[-1]).split())
         names = {"user": f"'{self.location.user}'", "database": f"`{self.location.database}`"}
-        text = advice.advice_for(number, reason).format(**names)
-        return f"{reason} (error {number}){text and '; '}{text}"
+        return f"{reason} (error {number})", advice.advice_for(number, reason).format(**names)
 
 
 def _engine_error(cause: BaseException | None) -> int:

@@ -56,8 +56,8 @@ ADVICE = {  # The keys are SQLSTATE codes.
 }
 
 
-def with_advice(cause: BaseException, user: str) -> str:
-    """Describe an error of the driver in one line, and say what to do if that is known."""
+def with_advice(cause: BaseException, user: str) -> tuple[str, str]:
+    """An error of the driver in one line, and what to do about it; the advice is empty if that is not known."""
     reason = " ".join(str(cause).partition("\n")[0].split())  # Further lines repeat it, or are for developers.
     advice = ADVICE.get(getattr(cause, "sqlstate", None) or "", "")
     name = ""
@@ -67,7 +67,5 @@ def with_advice(cause: BaseException, user: str) -> str:
             advice = text
             name = found[found.lastindex or 0]
             break
-    if not advice:
-        return reason
     quote = dialect().identifier_preparer.quote
-    return f"{reason}; {advice.format(user=quote(user), name=quote(name or '…'))}"
+    return reason, advice.format(user=quote(user), name=quote(name or "…"))

@@ -512,11 +512,11 @@ class PostgreSQL(SeekingDialect):
     def is_read_error(self, cause: BaseException | None) -> bool:
         return getattr(cause, "sqlstate", None) == IO_ERROR
 
-    def _reason(self, cause: BaseException) -> str:
+    def _reason_and_advice(self, cause: BaseException) -> tuple[str, str]:
         if _is_lock_timeout(cause):
-            return "another session has locked a table or a row of this member; pg_locks shows which"
+            return "another session has locked a table or a row of this member", "pg_locks shows which"
         if isinstance(cause, ImportError):
-            return super()._reason(cause)
+            return super()._reason_and_advice(cause)
         return with_advice(cause, self._user)
 
 

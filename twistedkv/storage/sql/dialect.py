@@ -447,31 +447,36 @@ class Dialect(ABC):
     def failure(self, error: Exception) -> BackendError:
         """Convert an error of the driver."""
         cause = error.orig if isinstance(error, DBAPIError) else error
+        kind: type[BackendError]
         if self.is_damage(cause):
-            return DamagedError(self.explain(error))
-        if self.is_read_error(cause):
-            return UnreadableError(self.explain(error))
-        return (DatabaseUnavailableError if self.is_outage(error) else BackendError)(self.explain(error))
+            kind = DamagedError
+        elif self.is_read_error(cause):
+            kind = UnreadableError
+        else:
+            kind = DatabaseUnavailableError if self.is_outage(error) else BackendError
+        _, advice = self._reason_and_advice(cause or error)
+        return kind(self.explain(error).removesuffix(f"; {advice}"), advice=advice)  # A plugin may override explain().
 
     def explain(self, error: Exception) -> str:
         """Describe an error in one line for the operator."""
         cause = error.orig if isinstance(error, DBAPIError) and error.orig is not None else error
-        return f"{self.display_url}: {self._reason(cause)}"
+        reason, advice = self._reason_and_advice(cause)
+        return str(BackendError(f"{self.display_url}: {reason}", advice=advice))
 
-    def _reason(self, cause: BaseException) -> str:
+    def _reason_and_advice(self, cause: BaseException) -> tuple[str, str]:
         if isinstance(cause, ImportError):
             return self._without_driver(cause)
-        return " ".join(str(cause).split()) or type(cause).__name__
+        return " ".join(str(cause).split()) or type(cause).__name__, ""
 
-    def _without_driver(self, error: ImportError) -> str:
+    def _without_driver(self, error: ImportError) -> tuple[str, str]:
         """Explain that the database's driver cannot be imported, and how to install it."""
         if isinstance(error, ModuleNotFoundError):
             reason = f"the database driver {error.name} is not installed"
         else:
             reason = f"the database driver cannot be loaded: {' '.join(str(error).split())}"
         if self.extra and (error.name or "").partition(".")[0] in ("", self.driver):  # The URL may name another one.
-            reason += f"; run {shlex.quote(sys.executable)} -m pip install 'twistedkv[{self.extra}]'"
-        return reason
+            return reason, f"run {shlex.quote(sys.executable)} -m pip install 'twistedkv[{self.extra}]'"
+        return reason, ""
 
 
 class DirectDialect(Dialect):

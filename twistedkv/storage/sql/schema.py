@@ -323,7 +323,7 @@ def stored_version(connection: Connection, database: str) -> int:
     found: int | None = connection.execute(select(schema_version.c.version)).scalar()
     if found is None:
         raise DamagedError(
-            f"{database}: the copy is incomplete, because table schema_version is empty; restore it again"
+            f"{database}: the copy is incomplete, because table schema_version is empty", advice="restore it again"
         )
     return found
 
@@ -424,8 +424,9 @@ def _name_in_use(connection: Connection, name: str) -> BackendError:
         # The table has a member's columns, so the member's other tables may have been dropped.
         may_be_damage |= name != schema_version.name
     return (DamagedError if may_be_damage else BackendError)(
-        f"{_display_url(connection)}: another program has a table or view with the name {name}; give the member a "
-        "database of its own, or, if this is a copy of a member's database, restore it again with all tables"
+        f"{_display_url(connection)}: another program has a table or view with the name {name}",
+        advice="give the member a database of its own, or, if this is a copy of a member's database, restore it again "
+        "with all tables",
     )
 
 

@@ -419,7 +419,9 @@ class SQLite(SeekingDialect):
     def _on_close(self, driver: sqlite3.Connection, _record: object) -> None:
         """Prevent the checkpoint of a closing connection after a failed sync, and in a start that is refused."""
         if self._sync_failed or not driver.total_changes:
-            driver.interrupt()  # SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE needs Python 3.12.
+            # An interrupted connection skips its checkpoint. This replaces SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, which
+            # Python can set only from 3.12.
+            driver.interrupt()
 
     def _unlock(self, lock: int) -> None:
         if self._sync_failed:
@@ -512,7 +514,7 @@ class SQLite(SeekingDialect):
                 raise UnreadableError(f"{self.display_url}: {error.strerror}; {CHECK_THE_DISK}") from error
             raise BackendError(f"{self.display_url}: {error.strerror}; {NOT_WRITABLE}") from error
         if begin.strip(b"\0") and begin != MAGIC:  # A crash may have left zeros, which SQLite repairs.
-            raise DamagedError(f"{self.display_url}: this file is not a database; {NOT_A_DATABASE}")
+            raise DamagedError(f"{self.display_url}: this file is not a database", advice=NOT_A_DATABASE)
 
     def _wal_bytes(self) -> int:
         try:
@@ -561,11 +563,12 @@ class SQLite(SeekingDialect):
         }
         return " and ".join(f"process {pid}" for pid in sorted(pids - {os.getpid()}))
 
-    def _reason(self, cause: BaseException) -> str:
-        code, reason = getattr(cause, "sqlite_errorcode", 0) & 0xFF, super()._reason(cause)
+    def _reason_and_advice(self, cause: BaseException) -> tuple[str, str]:
+        code = getattr(cause, "sqlite_errorcode", 0) & 0xFF
         if code == sqlite3.SQLITE_BUSY:
-            return "another program has locked this database"
-        return f"{reason}; {ADVICE[code]}" if code in ADVICE else reason
+            return "another program has locked this database", ""
+        reason, advice = super()._reason_and_advice(cause)
+        return reason, ADVICE.get(code, advice)
 
 
 def _can_be_mapped(descriptor: int) -> bool:

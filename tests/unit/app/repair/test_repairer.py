@@ -48,6 +48,12 @@ class PassingErrorTests(RepairCase):
         self.assertTrue(self.has_logged("tkv snapshot restore"))
         self.assertFalse((machines[0].config.data_dir / MARKER_NAME).exists())
 
+    def test_logs_the_whole_cause_without_the_advice(self) -> None:
+        """The advice is meant for a database that nothing repairs."""
+        self.outlast(self.cluster(1, SHORT_LOG), DamagedError("page 7; cell 3", advice="copy the file"), 60)
+        self.assertTrue(self.has_logged("page 7; cell 3"))
+        self.assertFalse(self.has_logged("copy the file"))
+
     def test_single_member_outlasts_temporary_errors(self) -> None:
         """A single member outlasts wrong bytes, an unreadable disk, and an outage that begins during the check."""
         machines = self.cluster(1, SHORT_LOG)
