@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import errno
 import fcntl
-import http.client
 import os
 import select
 import shlex
@@ -21,6 +20,7 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
+from http import HTTPStatus
 from pathlib import Path
 from time import monotonic
 from types import FrameType
@@ -32,6 +32,7 @@ from twistedkv.app.hints import any_client, tkv
 from twistedkv.app.pki.files.directory import CertificateFiles
 from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.files.private import make_directory, replace_file
+from twistedkv.protocols.blockinghttp import blocking_get
 from twistedkv.protocols.tls.issued import PEER_NAME
 
 HOST: Final = "127.0.0.1"
@@ -299,14 +300,10 @@ def is_running(member: ClusterMember) -> bool:
 
 def is_healthy(member: ClusterMember, context: ssl.SSLContext) -> bool:
     """Whether the member responds to clients and has a leader."""
-    connection = http.client.HTTPSConnection(HOST, member.client_port, timeout=5, context=context)
     try:
-        connection.request("GET", "/health")
-        return connection.getresponse().status == http.client.OK
-    except (OSError, http.client.HTTPException):
+        return blocking_get(HOST, member.client_port, "/health", timeout_s=5, tls=context).status == HTTPStatus.OK
+    except OSError:
         return False
-    finally:
-        connection.close()
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:

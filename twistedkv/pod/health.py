@@ -8,9 +8,8 @@ from __future__ import annotations
 import os
 import ssl
 import sys
-from contextlib import closing, suppress
+from contextlib import suppress
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +18,7 @@ from twistedkv.config.addresses import is_wildcard, loopback
 from twistedkv.config.load import KNOWN, load_config
 from twistedkv.config.options import Config
 from twistedkv.config.sources import ConfigError, parse_flags
+from twistedkv.protocols.blockinghttp import BlockingResponse, blocking_get
 
 _TIMEOUT_S: Final = 10.0
 
@@ -26,13 +26,11 @@ _TIMEOUT_S: Final = 10.0
 def run() -> None:
     """Exit with status 1 and the reason unless the member is ready."""
     try:
-        with closing(_connection(_running_config())) as connection:
-            connection.request("GET", "/readyz")
-            response = connection.getresponse()
-            if response.status != HTTPStatus.OK:
-                sys.exit(f"not ready: {response.read().decode(errors='replace').strip()}")
-    except (ConfigError, HTTPException, OSError) as error:
+        response = _ask_readiness(_running_config())
+    except (ConfigError, OSError) as error:
         sys.exit(f"not ready: {error}")
+    if response.status != HTTPStatus.OK:
+        sys.exit(f"not ready: {response.body.decode(errors='replace').strip()}")
 
 
 def _running_config() -> Config:
@@ -54,15 +52,17 @@ def _words(file: Path) -> list[str]:
     return os.fsdecode(file.read_bytes()).split("\0")[:-1]
 
 
-def _connection(config: Config) -> HTTPConnection:
+def _ask_readiness(config: Config) -> BlockingResponse:
     served = (*config.listen_metrics_urls, *(config.listen_client_http_urls or config.listen_client_urls))
     urls = [url for url in served if url.port]
     if not urls:
         raise ConfigError("the health check needs a fixed TCP port; set --listen-metrics-urls")
     url = min(urls, key=lambda url: url.secure)
     host = loopback(url.host) if is_wildcard(url.host) else url.host
-    if not url.secure:
-        return HTTPConnection(host, url.port, timeout=_TIMEOUT_S)
+    return blocking_get(host, url.port, "/readyz", timeout_s=_TIMEOUT_S, tls=_tls(config) if url.secure else None)
+
+
+def _tls(config: Config) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # The request has no secret, and the server's certificate may cover only its public names.
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -72,7 +72,7 @@ def _connection(config: Config) -> HTTPConnection:
         context.load_cert_chain(client.certificate, client.key)
     elif config.cert_file:
         context.load_cert_chain(config.cert_file, config.key_file)
-    return HTTPSConnection(host, url.port, timeout=_TIMEOUT_S, context=context)
+    return context
 
 
 if __name__ == "__main__":

@@ -8,9 +8,8 @@ from __future__ import annotations
 import socketserver
 import ssl
 import sys
-from contextlib import closing
+from contextlib import suppress
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from http.server import BaseHTTPRequestHandler
 from threading import Event, Thread
 from typing import Any, Final
@@ -18,6 +17,7 @@ from typing import Any, Final
 from twistedkv.config.options import Config
 from twistedkv.config.urls import MemberURL
 from twistedkv.pod.decision import Answer, EmptyPod, UnknownPod
+from twistedkv.protocols.blockinghttp import blocking_get
 from twistedkv.protocols.peer.identity import MEMBERS_PATH
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.server.bootstrap.plan import RunningCluster, parse_members
@@ -25,7 +25,6 @@ from twistedkv.server.bootstrap.plan import RunningCluster, parse_members
 _PATH: Final = "/without-data"
 _TIMEOUT_S: Final = 5.0
 _PAUSE_S: Final = 0.5  # The pause before a pod asks again.
-_MAX_ANSWER_BYTES: Final = 1 << 20
 _WRONG_DATES: Final = (9, 10)  # OpenSSL x509_vfy.h: X509_V_ERR_CERT_NOT_YET_VALID, X509_V_ERR_CERT_HAS_EXPIRED
 
 
@@ -76,25 +75,19 @@ class PeerPods:
         return {name: self._ask(name, url, tls) for name, url in others.items()}
 
     def _ask(self, name: str, peer_url: MemberURL, tls: TLSConfig) -> Answer:
-        try:
-            with closing(HTTPConnection(peer_url.host, self._metrics_url.port, timeout=_TIMEOUT_S)) as connection:
-                connection.request("GET", _PATH)
-                response = connection.getresponse()
-                if response.status == HTTPStatus.OK:
-                    # The answer has the pod's name, because an outdated address may belong to another pod by now.
-                    is_same = response.read(_MAX_ANSWER_BYTES) == self._declaration(name).encode()
-                    return (
-                        EmptyPod() if is_same else UnknownPod("runs with other values; delete it if they are outdated")
-                    )
-        except (OSError, HTTPException):
-            pass  # A member opens that port only when it has a quorum, or has waited for one in vain.
+        with suppress(OSError):  # A member opens that port only when it has a quorum, or has waited for one in vain.
+            response = blocking_get(peer_url.host, self._metrics_url.port, _PATH, timeout_s=_TIMEOUT_S)
+            if response.status == HTTPStatus.OK:
+                # The answer has the pod's name, because an outdated address may belong to another pod by now.
+                is_same = response.body == self._declaration(name).encode()
+                return EmptyPod() if is_same else UnknownPod("runs with other values; delete it if they are outdated")
         try:
             return _running_cluster(peer_url, tls)
         except ssl.SSLCertVerificationError as error:
             if error.verify_code in _WRONG_DATES:
                 return UnknownPod(f"is rejected ({error.verify_message}); compare the clocks of both machines")
             return UnknownPod("has a certificate that this pod does not trust; see tkv help helm lost volume")
-        except (OSError, HTTPException, ValueError) as error:
+        except (OSError, ValueError) as error:
             return UnknownPod(f"does not answer ({error})")
 
     def _declaration(self, name: str) -> str:
@@ -145,10 +138,7 @@ def _running_cluster(url: MemberURL, tls: TLSConfig) -> RunningCluster:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(tls.trusted_ca_file)
     context.load_cert_chain(tls.cert_file, tls.key_file)
-    with closing(HTTPSConnection(url.host, url.port, timeout=_TIMEOUT_S, context=context)) as connection:
-        connection.request("GET", MEMBERS_PATH)
-        response = connection.getresponse()
-        if response.status != HTTPStatus.OK:
-            raise ValueError(f"status {response.status}")
-        cluster_id = int(response.getheader("X-Etcd-Cluster-ID", ""), 16)
-        return RunningCluster(cluster_id, parse_members(response.read(_MAX_ANSWER_BYTES)))
+    response = blocking_get(url.host, url.port, MEMBERS_PATH, timeout_s=_TIMEOUT_S, tls=context)
+    if response.status != HTTPStatus.OK:
+        raise ValueError(f"status {response.status}")
+    return RunningCluster(int(response.headers.get("X-Etcd-Cluster-ID", ""), 16), parse_members(response.body))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import closing
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
@@ -90,14 +89,12 @@ def log_in(endpoint: Endpoint, target: CommandTarget, timeout_s: float) -> str:
 
 def _health_of(endpoint: Endpoint, target: CommandTarget, timeout_s: float) -> _Health:
     """Ask for a server's health as a load balancer does: without a user, and without a line in the audit log."""
-    from http.client import HTTPConnection, HTTPException  # slow to import
+    from twistedkv.protocols.blockinghttp import blocking_get  # slow to import
 
     try:
         context = client_context(target.tls, ("http/1.1",), target.verify) if endpoint.secure else None
-        with closing(HTTPConnection(endpoint.host, endpoint.port)) as connection:
-            connection.sock = open_socket(endpoint, context, timeout_s)
-            connection.request("GET", "/readyz")
-            with connection.getresponse() as response:
-                return _Health.READY if response.status == 200 else _Health.NOT_READY
-    except (OSError, CertificateError, HTTPException):
+        connected = open_socket(endpoint, context, timeout_s)
+        response = blocking_get(endpoint.host, endpoint.port, "/readyz", timeout_s=timeout_s, connected=connected)
+    except (OSError, CertificateError):
         return _Health.UNREACHABLE
+    return _Health.READY if response.status == 200 else _Health.NOT_READY
