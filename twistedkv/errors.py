@@ -7,7 +7,7 @@ The codes and messages are those of etcd's ``api/v3rpc/rpctypes/error.go``; clie
 from __future__ import annotations
 
 import re
-from enum import IntEnum
+from enum import IntEnum, StrEnum
 from typing import ClassVar, Final
 
 
@@ -48,6 +48,10 @@ class KVError(Exception):
         return self.text
 
 
+# --- texts that other code recognizes --------------------------------------------------------------
+# Code that acts on a message uses one of these constants, never its own copy of a sentence. Members send the texts of
+# the first group to clients of other releases, so those texts must not change.
+
 DATABASE_FAILS: Final = "twistedkv: the database accepts no changes"
 """The prefix of the error in Maintenance.Status while a member works without its database."""
 
@@ -62,6 +66,35 @@ INSTALLS_SNAPSHOT: Final = "it is installing a snapshot"
 
 MEMBER_WAITS: Final = "twistedkv: a new member gets no data until the v2 keys are deleted"
 """The prefix of the error in Maintenance.Status while a member of etcd 3.6 or later waits."""
+
+QUOTA_NEEDS_LIMIT: Final = "a new quota needs a limit"
+"""Part of the error for a change of a quota that does not exist."""
+
+STANDBY: Final = "standby: "
+"""Precedes the state of a standby in its responses to ``/health`` and ``/readyz``."""
+
+DOCTOR_ADVICE: Final = "; tkv doctor"
+"""Begins the part of a reason from ``/health`` that ``tkv`` does not repeat."""
+
+
+class HealthFailure(StrEnum):
+    """How a reason from ``/health`` begins. A colon and details may follow."""
+
+    NO_LEADER = "RAFT NO LEADER"
+    STUCK = "STUCK"
+    NO_COMMITS = "NO COMMITS"
+    REPAIRING = "HEALING"
+
+
+# The client creates the following texts itself, so they can be reworded.
+NO_REPLY: Final = "no reply within"
+NO_RESPONSE: Final = "the server does not respond"
+NOT_LISTENING: Final = "connection refused: no server is listening there"
+UNKNOWN_AUTHORITY: Final = "the server's certificate is signed by an unknown authority"
+NO_QUOTAS: Final = "the members that respond run etcd or an earlier release of twistedkv, which have no quotas"
+
+
+# --- errors that stop a member ---------------------------------------------------------------------
 
 
 class InvariantError(Exception):

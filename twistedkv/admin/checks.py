@@ -62,6 +62,12 @@ def waits_for_v2(member_id: int, statuses: Iterable[pb.StatusResponse]) -> bool:
     return any(error.startswith(f"{MEMBER_WAITS}: {member_id:x} ") for status in statuses for error in status.errors)
 
 
+def status_refused(member: MemberFacts) -> Finding:
+    """The finding for a member that responds, but not with its status."""
+    advice = "Check the permissions of the user, and the member's log"
+    return Finding(Severity.PROBLEM, f"{member.label} does not return its status: {member.error}", advice)
+
+
 def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
     voters, up, quorum = count_votes(facts.members)
     statuses = [status for _, status in with_status(facts)]
@@ -69,8 +75,7 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
         if member.is_replica and not member.is_up:
             continue  # The cluster does not depend on a replica; see _check_learners().
         if member.is_up and member.status is None:
-            advice = "Check the permissions of the user, and the member's log"
-            yield Finding(Severity.PROBLEM, f"{member.label} does not return its status: {member.error}", advice)
+            yield status_refused(member)
         elif not member.is_up and not facts.standbys.keys().isdisjoint(member.endpoints):
             advice = "Add the URL of the process that serves to --endpoints, and to --advertise-client-urls"
             yield Finding(Severity.PROBLEM, f"only a standby of {member.label} responds", advice)

@@ -17,7 +17,7 @@ from prometheus_client.samples import Sample
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.http import HTTPClient
-from twistedkv.errors import Code, KVError, NoLeaderError, NotServingError, RPCError
+from twistedkv.errors import STANDBY, Code, KVError, NoLeaderError, NotServingError, RPCError
 from twistedkv.pb import rpc_pb2 as pb
 
 STANDBY_WAITS: Final = "another process serves this member"  # This is the state of a standby that can take over.
@@ -151,7 +151,7 @@ async def standby_state(server_channel: Channel, error: KVError) -> str:
         return ""
     with suppress(KVError):
         response = await HTTPClient(server_channel, server_channel.endpoints[0]).request("GET", "/readyz")
-        if state := response.body.decode("utf-8", "replace").partition("standby: ")[2].strip():
+        if state := response.body.decode("utf-8", "replace").partition(STANDBY)[2].strip():
             return state
     return STANDBY_WAITS  # With --listen-client-http-urls, this port serves only gRPC.
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from twistedkv.api.http.endpoints import METRICS_TEXT, Query, version_response
 from twistedkv.api.services.health import health_methods
-from twistedkv.errors import KVError, NoLeaderError, NotServingError
+from twistedkv.errors import STANDBY, HealthFailure, KVError, NoLeaderError, NotServingError
 from twistedkv.gocompat.jsontext import go_string
 from twistedkv.pb import methods
 from twistedkv.pb.methods import Method
@@ -66,7 +66,7 @@ class LeaderlessEndpoints:
         """Answer one request."""
         if path == "/metrics":
             return CompleteResponse(200, METRICS_TEXT, self._exposition())
-        return _alive_but_not_serving(path, "RAFT NO LEADER")
+        return _alive_but_not_serving(path, HealthFailure.NO_LEADER)
 
 
 class StandbyEndpoints:
@@ -89,7 +89,7 @@ class StandbyEndpoints:
                 return CompleteResponse(200, METRICS_TEXT, self._exposition() + _STANDBY_METRIC + state.encode())
             case "/version":
                 return version_response(SERVER_VERSION, "")
-        return _alive_but_not_serving(path, f"standby: {self._reason()}")
+        return _alive_but_not_serving(path, STANDBY + self._reason())
 
 
 class RepairEndpoints:
@@ -97,7 +97,7 @@ class RepairEndpoints:
 
     async def answer(self, method: str, path: str, query: Query) -> CompleteResponse:
         """Answer one request."""
-        return _alive_but_not_serving(path, "HEALING: this member examines or heals its database")
+        return _alive_but_not_serving(path, f"{HealthFailure.REPAIRING}: this member examines or heals its database")
 
 
 def _alive_but_not_serving(path: str, reason: str) -> CompleteResponse:

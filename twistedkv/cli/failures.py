@@ -9,6 +9,11 @@ from typing import Final
 from twistedkv.cli.options import FORMATS, GlobalSettings
 from twistedkv.commanderrors import CommandError, ExitStatus, SignalError, file_error
 from twistedkv.errors import (
+    NO_QUOTAS,
+    NO_REPLY,
+    NO_RESPONSE,
+    NOT_LISTENING,
+    UNKNOWN_AUTHORITY,
     AuthFailedError,
     DowngradeTargetError,
     NoLeaderError,
@@ -27,12 +32,7 @@ __all__ = ["BAD_FORMAT", "CommandError", "ExitStatus", "SignalError", "as_comman
 
 BAD_FORMAT: Final = "unsupported output format"  # etcdctl prints this text.
 
-_TIMEOUT_TEXTS: Final = (
-    NoLeaderError.text,
-    RequestTimeoutError.text,
-    "no reply within ",
-    "the server does not respond",
-)
+_TIMEOUT_TEXTS: Final = (NoLeaderError.text, RequestTimeoutError.text, NO_REPLY, NO_RESPONSE)
 
 
 @contextmanager
@@ -55,7 +55,7 @@ def hint(text: str, settings: GlobalSettings, action: str = "") -> str:
         return "`tkv quota list` shows the limits that you may see; an administrator can raise one with `tkv quota set`"
     if RateLimitedError.text in text:
         return "`tkv quota list` shows your limits; with a longer --command-timeout, tkv waits longer for its turn"
-    if "which have no quotas" in text:
+    if NO_QUOTAS in text:
         return (
             "upgrade the members: see `tkv help upgrading`, or `tkv help from-etcd`; `tkv doctor` shows their releases"
         )
@@ -71,7 +71,7 @@ def hint(text: str, settings: GlobalSettings, action: str = "") -> str:
         if denied:
             return denied + keys
         return f"{keys}; managing users, quotas, members and backups requires the role root"
-    if "trying to send message larger than max" in text:
+    if "trying to send message larger than max" in text:  # This text and the next one are those of gRPC for Go.
         return "the request was not sent; raise tkv's --max-request-bytes"
     if "received message larger than max" in text and f" vs. {settings.max_recv_bytes})" in text:
         return "the server has carried out the request, but its response exceeds --max-recv-bytes"
@@ -91,16 +91,16 @@ def hint(text: str, settings: GlobalSettings, action: str = "") -> str:
         )
     if any(phrase in text for phrase in _TIMEOUT_TEXTS):
         return "run `tkv doctor` to find the cause, or increase --command-timeout"
-    if "signed by an unknown authority" in text and "endpoints" in settings.given and not settings.profile:
+    if UNKNOWN_AUTHORITY in text and "endpoints" in settings.given and not settings.profile:
         return "--endpoints does not use a connection that `login` has saved; add --profile NAME for its certificates"
-    if "no server is listening there" in text and settings.given.isdisjoint(("endpoints", "discovery_srv", "profile")):
+    if NOT_LISTENING in text and settings.given.isdisjoint(("endpoints", "discovery_srv", "profile")):
         return "if the server uses another address, which its log shows, add --endpoints URL"
     if DowngradeTargetError.text in text:
         return (
             "the target must be one minor version below the StorageVersion in `tkv endpoint status -w "
             "fields`, which falls a few seconds after a downgrade is enabled"
         )
-    if "strconv.ParseUint" in text:
+    if "strconv.ParseUint" in text:  # etcdctl prints this text.
         return "`tkv member list` shows the IDs of the members; one that has not started has no name yet"
     if text == BAD_FORMAT:
         return f"supported formats: {', '.join(FORMATS)}"

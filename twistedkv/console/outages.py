@@ -9,11 +9,11 @@ from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.client.transport.retry import SERVER_FAILED
-from twistedkv.errors import KVError
+from twistedkv.errors import NO_REPLY, KVError, RequestTimeoutError
 from twistedkv.pb.rpc_pb2 import StatusRequest
 
 _STATUS_TIMEOUT_S: Final = 1.0
-_TIMEOUTS: Final = ("context deadline exceeded", "no reply within", "etcdserver: request timed out")
+_TIMEOUTS: Final = ("context deadline exceeded", NO_REPLY, RequestTimeoutError.text)
 _NO_QUORUM: Final = (
     "the cluster has no quorum: most of its members are down, or cannot be reached from this server. "
     "The Cluster tab shows which members to start"

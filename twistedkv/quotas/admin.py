@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.fanout import ask_all
 from twistedkv.config.joining import is_replica
-from twistedkv.errors import Code, KVError, RPCError
+from twistedkv.errors import NO_QUOTAS, Code, KVError, RPCError
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb.methods import LIST_QUOTAS, MEMBER_LIST, SET_QUOTA
 from twistedkv.pb.quotas_pb2 import ListQuotasRequest, ListQuotasResponse, Quota, SetQuotaRequest, SetQuotaResponse, Use
@@ -29,7 +29,6 @@ if TYPE_CHECKING:  # This module is slow to import.
 HIGH: Final = 0.8
 RATES: Final = ("writes", "reads")
 PER_MEMBER: Final = (*RATES, "watches")
-NO_QUOTAS: Final = "the members that respond run etcd or an earlier release of twistedkv, which have no quotas"
 
 _TIMEOUT_S: Final = 3.0  # The timeout for the other members. A list is useful even without their answers.
 

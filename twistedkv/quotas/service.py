@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final
 
-from twistedkv.errors import Code, RPCError, UserNotFoundError
+from twistedkv.errors import QUOTA_NEEDS_LIMIT, Code, RPCError, UserNotFoundError
 from twistedkv.pb.methods import LIST_QUOTAS, SET_QUOTA
 from twistedkv.pb.quotas_pb2 import ListQuotasRequest, Quota, SetQuotaRequest, SetQuotaResponse
 from twistedkv.protocols.rpc import Call, ServerMethod
@@ -61,7 +61,7 @@ class QuotaService:
         elif limits_of(quota):
             await self._add(change, call.caller)
         elif not change.lifted:
-            raise _invalid("a new quota needs a limit")
+            raise _invalid(QUOTA_NEEDS_LIMIT)
         elif self.applier.feature_level >= QUOTAS:  # Another member may have missed the quota's removal.
             await self._propose(change, call.caller)
         notes = self.reporter.notes()

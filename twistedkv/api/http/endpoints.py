@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 
 import twistedkv
 from twistedkv.api.http.health import MemberHealth
-from twistedkv.errors import KVError
+from twistedkv.errors import DOCTOR_ADVICE, HealthFailure, KVError
 from twistedkv.gocompat.jsontext import go_string
 from twistedkv.protocols.http import (
     ERROR_TEXT,
@@ -34,7 +34,7 @@ from twistedkv.server.metrics.metrics import Metrics
 
 METRICS_TEXT: Final = HeaderFields([(b"Content-Type", b"text/plain; version=0.0.4; charset=utf-8")])
 
-_NO_COMMITS: Final = "too few members can store changes; tkv doctor names them"
+_NO_COMMITS: Final = f"too few members can store changes{DOCTOR_ADVICE} names them"
 
 Query = Mapping[str, Sequence[str]]
 Checks = Mapping[str, Callable[[], Awaitable[None]]]  # Each check raises an exception if it fails.
@@ -162,14 +162,14 @@ class ClientEndpoints:
         """Why a write would fail; empty if no reason is known."""
         member = self._member
         if not member.has_leader:
-            return "RAFT NO LEADER"
+            return HealthFailure.NO_LEADER
         await member.probe()
         if member.is_disk_full:
             return ""  # A full disk counts as the alarm NOSPACE, which the caller has excluded.
         if member.obstacle:
-            return f"STUCK:{member.obstacle}"
+            return f"{HealthFailure.STUCK}:{member.obstacle}"
         if member.lacks_commits:
-            return f"NO COMMITS:{_NO_COMMITS}"
+            return f"{HealthFailure.NO_COMMITS}:{_NO_COMMITS}"
         return ""
 
     async def _run(self, kind: str, checks: Checks, query: Query) -> CompleteResponse:

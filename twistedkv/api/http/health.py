@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from twisted.internet.defer import Deferred, fail, maybeDeferred
 
-from twistedkv.errors import Code, RPCError, StoppedError
+from twistedkv.errors import DOCTOR_ADVICE, Code, RPCError, StoppedError
 from twistedkv.pb.rpc_pb2 import NOSPACE, AlarmType, RangeRequest
 from twistedkv.scheduling.slices import at_once
 from twistedkv.server.member import Member
@@ -61,7 +61,7 @@ class MemberHealth:
         if self._wal_writer.unavailable:
             return _LOG_UNAVAILABLE
         watchdog = self._watchdog
-        return f"the member {watchdog.stuck.value}; tkv doctor says why" if watchdog.is_stuck else ""
+        return f"the member {watchdog.stuck.value}{DOCTOR_ADVICE} says why" if watchdog.is_stuck else ""
 
     @property
     def is_disk_full(self) -> bool:

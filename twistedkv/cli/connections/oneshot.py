@@ -12,7 +12,7 @@ from types import TracebackType
 
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.refusals import with_denied_keys
-from twistedkv.errors import Code, RPCError, error_of
+from twistedkv.errors import NO_REPLY, Code, RPCError, error_of
 from twistedkv.pb.methods import Method, Q, R
 from twistedkv.protocols.grpc.client import DEFAULT_LIMITS, GrpcClientConnection, MessageLimits, Metadata
 
@@ -99,7 +99,7 @@ class BlockingConnection:
             try:
                 self._exchange(max(deadline_s - time.monotonic(), 1e-3))
             except TimeoutError:
-                raise RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {timeout_s:g} s") from None
+                raise RPCError(Code.DEADLINE_EXCEEDED, f"{NO_REPLY} {timeout_s:g} s") from None
             except OSError:
                 self._grpc.lost()  # This ends the call.
         code, text, reply = replies[0]

@@ -12,14 +12,23 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from twistedkv.admin.checks import run_checks
+from twistedkv.admin.checks import run_checks, status_refused
 from twistedkv.admin.facts import ClusterFacts, Finding, Severity, label_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
 from twistedkv.client.transport.fanout import ask_all
 from twistedkv.client.transport.http import HTTPClient
 from twistedkv.client.transport.retry import SERVER_FAILED
-from twistedkv.errors import Code, KVError, NotServingError, QuotaExceededError, RateLimitedError, RPCError
+from twistedkv.errors import (
+    DOCTOR_ADVICE,
+    Code,
+    HealthFailure,
+    KVError,
+    NotServingError,
+    QuotaExceededError,
+    RateLimitedError,
+    RPCError,
+)
 
 TIMEOUT_S: Final = 2.0  # The timeout is short: a call has already failed, so the member knows by now what is wrong.
 # These errors mean that a response is not JSON or not the expected JSON, such as a proxy's error page.
@@ -45,7 +54,7 @@ async def ask_health(server_channel: Channel) -> str:
         reason = str(json.loads(response.body)["reason"])
     except _NOT_JSON:
         raise RPCError(Code.UNAVAILABLE, f"{endpoint} answers /health with status {response.status}") from None
-    return reason.partition("; tkv doctor")[0]
+    return reason.partition(DOCTOR_ADVICE)[0]
 
 
 async def explained(server_channel: Channel, error: KVError) -> str:
@@ -60,22 +69,22 @@ async def explained(server_channel: Channel, error: KVError) -> str:
 def health_finding(name: str, reason: str) -> Finding:
     """The finding for a server whose calls fail, and for which :func:`ask_health` has returned ``reason``."""
     kind, _, detail = reason.partition(":")
-    if reason.startswith("HEALING"):
+    if kind == HealthFailure.REPAIRING:
         text = f"{name} is repairing its database, and rejects all requests until that is done"
         advice = "Wait, and do not restart or replace it. Its log shows the progress"
-    elif kind == "STUCK":
+    elif kind == HealthFailure.STUCK:
         text = f"{name} is stuck, so logins and writes through it fail: {detail}"
         advice = (
             "Do not restart or replace it. Check its disk and its database, and see its log. The member recovers "
             "automatically when they respond"
         )
-    elif kind == "RAFT NO LEADER":
+    elif kind == HealthFailure.NO_LEADER:
         text = f"{name} runs, but has no leader, so logins, writes and linearizable reads through it fail"
         advice = (
             "Make sure that a majority of the members run, and can reach each other at their peer URLs. If most are "
             "lost for good, see tkv help clustering quorum"
         )
-    elif kind == "NO COMMITS":
+    elif kind == HealthFailure.NO_COMMITS:
         text = f"{name} runs, but too few members can store changes, so logins and writes fail"
         advice = "Check the disks and the databases of the other members"
     elif reason:
@@ -100,7 +109,7 @@ async def diagnose_with_health(channel: Channel, facts: ClusterFacts) -> list[Fi
 def diagnose_answers(facts: ClusterFacts, reasons: Mapping[Endpoint, str]) -> list[Finding]:
     """The findings of all checks, given what :func:`ask_health` has returned for the members without a status."""
     members = []
-    better: dict[str, Finding] = {}  # The more precise findings, by the text of the finding that each replaces.
+    better: dict[Finding, Finding] = {}  # The more precise findings, by the finding that each replaces.
     for member in facts.members:
         reason = next((reasons[url] for url in member.endpoints if url in reasons), None)
         # If a healthy member refuses a call, the cause is the user.
@@ -110,11 +119,11 @@ def diagnose_answers(facts: ClusterFacts, reasons: Mapping[Endpoint, str]) -> li
         members.append(replace(member, refuses=True))
         finding = health_finding(member.label, reason)
         level = Severity.WARNING if member.is_replica else finding.level  # The cluster does not depend on a replica.
-        better[f"{member.label} does not return its status: {member.error}"] = replace(finding, level=level)
+        better[status_refused(member)] = replace(finding, level=level)
     # An endpoint that has failed may be another name of one of these members, and must not be taken for a missing
     # standby.
     facts = replace(facts, members=members, unreachable={} if better else facts.unreachable)
-    return [better.get(finding.text, finding) for finding in run_checks(facts)]
+    return [better.get(finding, finding) for finding in run_checks(facts)]
 
 
 async def survey(channel: Channel) -> tuple[list[Finding], Endpoint | None]:

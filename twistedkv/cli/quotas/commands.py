@@ -18,7 +18,7 @@ from twistedkv.cli.quotas.amounts import NONE, parse_count, parse_rate, parse_si
 from twistedkv.cli.quotas.views import show_notes, show_report, subject_value
 from twistedkv.cli.session import run_connected
 from twistedkv.client import methods
-from twistedkv.errors import KVError, UserEmptyError, UserNotFoundError
+from twistedkv.errors import QUOTA_NEEDS_LIMIT, KVError, UserEmptyError, UserNotFoundError
 from twistedkv.keyspace.prefixes import may_lack_slash, slash_advice
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
@@ -267,7 +267,7 @@ def _explained(subject: Quota) -> Iterator[None]:
         hint = _LOGIN if ":" in subject.user else "`tkv user list` shows the users, and `tkv user add` adds one"
         raise CommandError(f"{_text_of(subject, may_be_login=True)} does not exist", hint=hint) from None
     except KVError as error:
-        if "a new quota needs a limit" not in error.text:
+        if QUOTA_NEEDS_LIMIT not in error.text:
             raise
         raise CommandError(f"there is no quota for {_text_of(subject)}", hint=f"add {_options_of(subject)}") from None
 

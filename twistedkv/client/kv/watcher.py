@@ -17,6 +17,7 @@ from twistedkv.client.transport.refusals import with_denied_keys
 from twistedkv.client.transport.retry import WRONG_SERVER, is_transient
 from twistedkv.client.transport.stream import StreamingCall
 from twistedkv.errors import (
+    NO_REPLY,
     Code,
     CompactedError,
     KVError,
@@ -184,7 +185,7 @@ class Watcher:
             return await Deferred.fromCoroutine(stream.__anext__()).addTimeout(timeout_s, self._channel.reactor)
         except TimeoutError:
             stream.abandon()
-            raise RPCError(Code.UNAVAILABLE, f"no reply within {timeout_s:g} s") from None
+            raise RPCError(Code.UNAVAILABLE, f"{NO_REPLY} {timeout_s:g} s") from None
 
     async def _check_history(self) -> None:
         """Check that a server with an older revision only lags behind the others.

@@ -17,13 +17,15 @@ from twistedkv.client.transport.autosync import AutoSync, KnownMembers
 from twistedkv.client.transport.clock import steady
 from twistedkv.client.transport.connection import GrpcClient, SecuringContext
 from twistedkv.client.transport.endpoints import CertificateRevokedError, ConnectError, Endpoint, SettingNames
-from twistedkv.client.transport.links import MAX_RACE_S, NO_RESPONSE, LinkSelector, ServerLink
+from twistedkv.client.transport.links import MAX_RACE_S, LinkSelector, ServerLink
 from twistedkv.client.transport.pacing import RetryPacer
 from twistedkv.client.transport.refusals import RefusalCache, with_denied_keys
 from twistedkv.client.transport.renewal import CertificateRenewer
 from twistedkv.client.transport.retry import SERVER_FAILED, WRONG_SERVER, has_done_nothing
 from twistedkv.client.transport.stream import StreamingCall
 from twistedkv.errors import (
+    NO_REPLY,
+    NO_RESPONSE,
     AuthNotEnabledError,
     Code,
     InvalidAuthTokenError,
@@ -211,7 +213,7 @@ class Channel:
         async def ask(client: GrpcClient, metadata: Metadata) -> bytes:
             left_s = until_s - self.reactor.seconds()
             if left_s <= 0:  # Connecting or logging in has taken too long.
-                raise RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {timeout_s:g} s")
+                raise RPCError(Code.DEADLINE_EXCEEDED, f"{NO_REPLY} {timeout_s:g} s")
             if on_send is not None:
                 on_send()
             return await client.unary(method.path, message, left_s if left_s < inf else None, metadata, self.limits)
@@ -388,7 +390,7 @@ class Channel:
         try:
             await (waiting.addTimeout(left_s, self.reactor) if left_s < inf else waiting)
         except TimeoutError:
-            raise RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {round(left_s, 1):g} s to the login") from None
+            raise RPCError(Code.DEADLINE_EXCEEDED, f"{NO_REPLY} {round(left_s, 1):g} s to the login") from None
         except CancelledError:
             client.doubt()
             raise

@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from twistedkv.client.transport.endpoints import CertificateRevokedError, Endpoint
-from twistedkv.errors import Code, RPCError
+from twistedkv.errors import NO_REPLY, Code, RPCError
 from twistedkv.pb.methods import RANGE_STREAM, SNAPSHOT
 from twistedkv.protocols.grpc.client import (
     DEFAULT_LIMITS,
@@ -299,4 +299,4 @@ def connect(
 
 
 def _deadline_exceeded(_: object, timeout_s: float) -> bytes:
-    raise RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {round(timeout_s, 1):g} s")
+    raise RPCError(Code.DEADLINE_EXCEEDED, f"{NO_REPLY} {round(timeout_s, 1):g} s")

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from twistedkv.errors import Code, KVError
+from twistedkv.errors import UNKNOWN_AUTHORITY, Code, KVError
 from twistedkv.files.home import expand_home
 
 if TYPE_CHECKING:  # Twisted is slow to import, and single calls of the command line do without it.
@@ -208,8 +208,7 @@ def _explain_tls(error: ssl.SSLError, names: SettingNames) -> tuple[str, str]:
         if code == _NOT_YET_VALID:
             return "the server's certificate is not valid yet; check this machine's clock", ""
         if code in _UNKNOWN_ISSUERS:
-            reason = "the server's certificate is signed by an unknown authority"
-            return f"{reason}; specify its CA file ({names.authority})", "cacert"
+            return f"{UNKNOWN_AUTHORITY}; specify its CA file ({names.authority})", "cacert"
         if code in _WRONG_NAMES:
             reason = f"the server's certificate is for another name: {error.verify_message}"
             return f"{reason} Only subject alternative names are checked, not the common name.", ""

@@ -22,7 +22,7 @@ from twistedkv.client.transport.connection import GrpcClient, SecuringContext, c
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint, SettingNames
 from twistedkv.client.transport.renewal import CertificateRenewer
 from twistedkv.client.transport.retry import SERVER_FAILED
-from twistedkv.errors import Code, RPCError
+from twistedkv.errors import NO_RESPONSE, Code, RPCError
 from twistedkv.pb.methods import MEMBER_LIST
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext
@@ -31,7 +31,6 @@ from twistedkv.scheduling.deferreds import DeferredGroup
 if TYPE_CHECKING:
     from twistedkv.scheduling.reactor import Reactor
 
-NO_RESPONSE: Final = "the server does not respond"
 # A server that does not respond delays the next attempt on the failed servers by at most this long.
 MAX_RACE_S: Final = 0.5
 

@@ -7,12 +7,14 @@ from typing import Final
 
 from twisted.internet import error as tcp
 
+from twistedkv.errors import NO_RESPONSE, NOT_LISTENING
+
 _REASONS: Final = (  # A subclass comes before its base class.
-    (tcp.ConnectionRefusedError, "connection refused: no server is listening there"),
+    (tcp.ConnectionRefusedError, NOT_LISTENING),
     (tcp.DNSLookupError, "the host name cannot be resolved"),
     (tcp.TimeoutError, "connection timed out"),
     (tcp.TCPTimedOutError, "connection timed out"),
-    (tcp.ConnectionAborted, "the server does not respond"),  # This side has given up waiting.
+    (tcp.ConnectionAborted, NO_RESPONSE),  # This side has given up waiting.
     (tcp.ConnectionDone, "the connection was closed"),
     (tcp.ConnectionLost, "the connection was lost"),
 )

@@ -23,7 +23,7 @@ from twistedkv.client.discovery.registration.writer import RegistrationWriter, b
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.client.transport.retry import is_outage
-from twistedkv.errors import Code, KVError, LeaseNotFoundError, QuotaExceededError, RPCError
+from twistedkv.errors import NO_REPLY, Code, KVError, LeaseNotFoundError, QuotaExceededError, RPCError
 from twistedkv.pb.keys import as_bytes
 from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 
@@ -179,7 +179,7 @@ class _Registrar(PersistentTask):
         try:
             await Deferred.fromCoroutine(work()).addTimeout(timeout_s, self._channel.reactor)
         except TimeoutError:
-            raise RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {timeout_s:g} s") from None
+            raise RPCError(Code.DEADLINE_EXCEEDED, f"{NO_REPLY} {timeout_s:g} s") from None
 
     def _add(self, spec: RegistrationSpec) -> None:
         state = RegistrationState(spec, self._channel.reactor, self._in_task, self._state_changed)
