@@ -74,11 +74,6 @@ class RaftLog:
         """The size of all entries in memory."""
         return self.bytes_after(self.compacted)
 
-    @property
-    def unstable_bytes(self) -> int:
-        """The size in memory of the entries that are not durable yet."""
-        return self.bytes_after(self.stable)
-
     def bytes_after(self, index: int) -> int:
         """The size in memory of the entries after ``index``, which must not be above the last one."""
         position = index - self.compacted

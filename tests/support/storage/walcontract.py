@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.logs import logged_warnings
 from tests.support.storage.walcase import SMALL, entries, fill
 from twistedkv.raft.messages import ConfState, Entry, EntryType, HardState, SnapshotMeta
 from twistedkv.storage.backend import BackendError
@@ -42,6 +43,7 @@ class WALContract(_Base):
         wal.append(HardState(1, 2, 0), entries(1, 3))
         wal.append(None, [Entry(2, 4, b"", EntryType.CONF_CHANGE), Entry(2, 5, bytes(1000), EntryType.CONF_CHANGE_V2)])
         wal.append(HardState(2, 2, 5), ())
+        warnings = logged_warnings(self)
         recovered = self.crash()
         self.assertEqual(recovered.hard_state, HardState(2, 2, 5))
         self.assertEqual(recovered.entries[:3], entries(1, 3))
@@ -49,7 +51,7 @@ class WALContract(_Base):
             Entry(2, 4, b"", EntryType.CONF_CHANGE),
             Entry(2, 5, bytes(1000), EntryType.CONF_CHANGE_V2),
         ])  # fmt: skip
-        self.assertEqual(recovered.truncated_bytes, 0)
+        self.assertEqual(warnings, [])  # no torn write
 
     def test_conflicting_suffix_is_replaced(self) -> None:
         """Raft §5.3: entries at existing indexes replace the old ones and all after them."""

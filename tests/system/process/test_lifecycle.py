@@ -17,6 +17,7 @@ from random import Random
 from tests.support.clients.supervised import is_running
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.load.crash import Auditor, CrashWriter, ServerHistory
+from tests.support.logs import logged_warnings
 from tests.support.servers.cluster import until
 from tests.support.servers.lifecycle import LifecycleCase, Row, rows_of
 from tests.support.servers.processes import (
@@ -148,9 +149,10 @@ class RestartTests(LifecycleCase):
         names = {"lock", "twistedkv.db", "twistedkv.db-lock", "twistedkv.db.url", "wal"}
         self.assertEqual({path.name for path in data.iterdir()}, names)
         self.assertEqual(rows_of(data / "twistedkv.db"), expected)
+        warnings = logged_warnings(self)
         wal, recovered = WAL.open(data / "wal", keyring=None)
         wal.close()
-        self.assertEqual(recovered.truncated_bytes, 0)
+        self.assertEqual(warnings, [])  # no torn write
         self.assertEqual(recovered.entries[-1].index, number_in(data / "twistedkv.db", "applied_index"))
 
 

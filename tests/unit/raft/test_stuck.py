@@ -210,7 +210,7 @@ class LimitTests(SynchronousTestCase):
         check()
         log.maybe_append(5, 1, [Entry(2, 6, bytes(70)), Entry(2, 7, b"")])
         check()
-        self.assertEqual(log.unstable_bytes, 70 + 2 * ENTRY_MEMORY_BYTES)
+        self.assertEqual(log.bytes_after(log.stable), 70 + 2 * ENTRY_MEMORY_BYTES)
         log.commit_to(5)
         log.applied_to(5)
         log.compact(4)

@@ -127,7 +127,6 @@ class RecoveredLog:
     hard_state: HardState = field(default_factory=HardState)
     # The entries are consecutive, and the first has the index snapshot.index + 1.
     entries: list[Entry] = field(default_factory=list)
-    truncated_bytes: int = 0  # The size of the torn write at the end.
     # When the WAL was last written, in Unix time, or 0 if that is unknown.
     written_s: float = field(default=0.0, compare=False)
 
@@ -401,7 +400,6 @@ class WALRecovery:
         """
         if self.contents.gap:
             raise WALDamagedError(str(self.ends[0].name), 0, self.contents.gap)
-        self.contents.recovered.truncated_bytes = self.ends[-1].torn_bytes
         return self.contents.recovered
 
     def _read_header(self, name: SegmentName, data: bytes) -> int:

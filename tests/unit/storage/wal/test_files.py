@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 
 from hypothesis import given
@@ -126,6 +127,14 @@ class SegmentTests(WALCase):
 
 
 class DamageTests(WALCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.warnings = logged_warnings(self)
+
+    def dropped_bytes(self) -> int:
+        """The size of the torn writes that the log has reported in its warnings."""
+        return sum(map(int, re.findall(r"dropping (\d+) bytes", str(self.warnings))))
+
     def used(self) -> int:
         """End of the last record in the only segment. The payload must not end in zeros."""
         length = len(self.files()[0].read_bytes().rstrip(b"\0"))
@@ -147,10 +156,11 @@ class DamageTests(WALCase):
         wal, recovered = WAL.open(self.directory, segment_bytes=1024, disk=UnsafeDisk(), keyring=None)
         wal.append(HardState(1, 1, 0), entries(wal.last_index + 1, 1))  # the log can be continued
         wal.close()
+        warned = len(self.warnings)
         again = WAL.open(self.directory, segment_bytes=1024, disk=UnsafeDisk(), keyring=None)
         again[0].close()
         self.assertEqual(again[1].entries[:-1], recovered.entries)
-        self.assertEqual(again[1].truncated_bytes, 0)
+        self.assertEqual(self.warnings[warned:], [])  # the torn write is gone
         for path in self.files()[1:]:
             path.unlink()
         return recovered
@@ -161,6 +171,7 @@ class DamageTests(WALCase):
         everything = [entry for index in (1, 2, 3) for entry in entries(index, 1, size=index * 7)]
         for cut in range(ends[2] + 1):
             whole = sum(end - 8 < cut for end in ends)  # padding may be missing
+            self.warnings.clear()
             try:
                 recovered = self.recover(content[:cut])
             except WALDamagedError:
@@ -168,7 +179,7 @@ class DamageTests(WALCase):
             except DamagedEndError:
                 self.assertNotIn(cut, (begin, *ends))
             else:
-                self.assertLessEqual(recovered.truncated_bytes, 4)  # too little to be sure that it is a record
+                self.assertLessEqual(self.dropped_bytes(), 4)  # too little to be sure that it is a record
                 self.assertIn(len(recovered.entries), {whole, sum(end <= cut for end in ends)})
                 self.assertEqual(recovered.entries, everything[: len(recovered.entries)])
 
@@ -227,7 +238,8 @@ class DamageTests(WALCase):
             self.assertEqual(len(recovered.entries), 2 if bad is damaged else 3)
             wal.append(None, ())
             wal.close()
-            self.assertEqual(self.crash().truncated_bytes, 0)
+            self.crash()
+            self.assertEqual(len(warnings), 1)  # the end was repaired
 
     def test_torn_write_of_any_shape(self) -> None:
         """Any sectors of the last write may be missing; the records before it are kept."""
@@ -259,7 +271,7 @@ class DamageTests(WALCase):
         content[begin : begin + 512 - begin % 512] = bytes(512 - begin % 512)
         recovered = self.recover(bytes(content))
         self.assertEqual(len(recovered.entries), 1)
-        self.assertGreater(recovered.truncated_bytes, 0)
+        self.assertGreater(self.dropped_bytes(), 0)
 
     def test_missing_segment_is_found(self) -> None:
         """A gap in the sequence of segments stops the member with an error that names the missing one."""
