@@ -1,7 +1,8 @@
 """What a member takes from its machine: clocks, randomness, threads, disks, databases, buckets and sockets.
 
-The services of a member get all of these from one :class:`Platform`, and from nowhere else. So the simulation runs the
-same services, put together by the same code, on a subclass in which each of them can be slow, hang, fail or be wrong.
+The services of a member get these from one :class:`Platform`; ARCHITECTURE.md names the exceptions. So the simulation
+runs the same services, put together by the same code, on a subclass in which each of them can be slow, hang, fail or be
+wrong.
 
 Most imports are inside the methods, because a process that only prints its help should not load the whole server.
 """

@@ -80,7 +80,10 @@ def decide(
     if unknown:
         return KeepWaiting(f"another pod may have data: {'; '.join(unknown)}")
 
-    # A majority must have had a log when the first member started. The running ones may not have heard of all of them.
+    # If the cluster has committed anything, an empty pod may join only while most pods still run with their data. Any
+    # member's client URLs show that it has, because they are a log entry. For example, a and b commit entries, c
+    # receives only the first ones, and then a and b lose their volumes. c knows the URLs of a, but not those of b. If b
+    # joined as a new member, b and c would be a majority that lacks acknowledged writes.
     has_started = any(member.client_urls for running_cluster in running.values() for member in running_cluster.members)
     if has_started and len(running) <= len(cluster) // 2:
         return KeepWaiting(f"most pods have lost their data, but not {', '.join(running)}; see tkv help helm")

@@ -425,7 +425,8 @@ class RaftNode(RaftState):
         """
         kind, sender = message.type, message.sender
         if not is_valid(message) or (sender == self.config.id and kind is not MessageType.TRANSFER_LEADER):
-            # The message is forged. Only a leadership transfer may have this node as its sender, which is the target.
+            # The message is forged. A node sends itself no messages, but in a TRANSFER_LEADER message, the field
+            # `sender` names the member that is to become the leader, which may be this node.
             return
         if kind in _RESPONSES and sender not in self.progress:
             # The response is from a removed member, which must not make anyone step down (etcd raft/node.go, run).

@@ -7,6 +7,21 @@ CA of them all, each key of that CA, and every revocation.
 All members of a new cluster must begin with the same registry. So if several are restored one by one, their registry
 depends only on what is the same for all: neither on the files in a data directory, nor on later series, one of which
 may be their own. The operator can rule that out by starting none before all are restored.
+
+For example, a cluster began with the CA A, and has rotated it to B. X is the first CA of an unrelated cluster.
+
+    restored from          also given               result
+    location, time of A                             B, because the location has the latest trust files
+    location, time of A    --ca with B              B, with the key from that directory
+    location, time of A    --ca with A or X         an error: the directory lacks the current CA
+    single file of A                                A, because nothing shows a later CA
+    single file of A       --ca with B              B, because B can be a successor of A
+    single file of A       --ca with X              an error: a first CA is never a successor
+    A, with its key        X in the data directory  an error: move that directory away
+    A, without its key     X in the data directory  X stays, and the outcome is OTHER
+
+The keys of the old members are revoked if the CA's key is known. The exception is several members that are restored
+from a single file without ``--ca``, as with etcdutl: the operator may still copy the old members' certificates.
 """
 
 from __future__ import annotations
@@ -109,7 +124,11 @@ class _CurrentCAs:
     record: Record | None = None  # The registry's record, if it is about these CAs.
 
     def replaces(self, other: _CurrentCAs) -> bool:
-        """Whether this would be a later step in the replacement of ``other``, if both are of one cluster."""
+        """Whether this would be a later step in the replacement of ``other``, if both are of one cluster.
+
+        A rotation from A to B has the steps [A], [A, B] in each stage, and [B]. Each replaces all earlier ones. A first
+        CA, or one that twistedkv has not created, replaces nothing.
+        """
         if not self.authorities or self.is_first or not is_our_authority(self.authorities[-1]):
             return False
         if other.is_first and not self._has_known(other.authorities[-1]):
@@ -133,6 +152,7 @@ class _CurrentCAs:
         return authority in (*self.authorities, *replaced)
 
     def overlaps(self, other: _CurrentCAs) -> bool:
+        """Whether both have a CA in common."""
         return any(ca in other.authorities for ca in self.authorities)
 
     def _step(self) -> tuple[float, int, int]:
@@ -262,7 +282,11 @@ class _Planner:
             self._add_directory(_without_member(self._own))
 
     def _fits(self, found: _CurrentCAs) -> bool:
-        """Whether a directory can have the cluster's CA. A single file does not know of later CAs."""
+        """Whether the CAs of a directory may be the cluster's.
+
+        They must include a current CA, if one is known. After a restore from a single file, they may also be later
+        ones, because a file cannot know of a rotation after it was saved.
+        """
         if not self._current.authorities or found.overlaps(self._current):
             return True
         return not self._sources.later and found.replaces(self._current)

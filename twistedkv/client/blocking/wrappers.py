@@ -438,7 +438,7 @@ class BlockingMirror(BlockingContext, Mapping[Any, bytes]):  # See Mirror for wh
         return client.mirror(self._prefix, on_change)
 
     def _current(self, timeout_s: float | None) -> Mirror:
-        """The mirror of this process, after it has read all keys."""
+        """Return the mirror that belongs to this process. Starts it on first use, and again after a fork."""
         thread, client = self._connect()
         mirror = self._mirrors.get(thread)
         if mirror is None:

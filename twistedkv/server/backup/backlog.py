@@ -30,7 +30,9 @@ class WaitingBatch(AppliedBatch):
 
 
 class ShippingBacklog:
-    """Batches of entries in the order of the log, within a limit of memory. An installed snapshot leaves a hole.
+    """The log entries that wait to be shipped to the backup location, in their order and within a limit of memory.
+
+    Their indexes need not be consecutive: a member that installs a snapshot never applies the entries that it covers.
 
     When the limit is reached, the oldest entries are dropped at once. Two kinds of entries are never dropped: those
     that are being written, because the thread would keep them in memory anyway, and the newest one, because the segment

@@ -62,7 +62,8 @@ def surplus_changes(names: Sequence[str], newest: Backup, decision: RetentionDec
         names: all names in the folder of the series, ascending.
     """
     bases = bases_in(names)
-    # The bases of later snapshots stay, because another member may have written these after they were listed.
+    # Keep all bases from `newest` on, even without a known snapshot. Another member may have saved a new snapshot since
+    # this one listed the snapshots.
     end = (_index_of(newest, bases), newest.name)
     earlier = [base for base in bases if (base.last, base.snapshot) < end]
     orphans = [base.name for base in earlier if base.plain_name not in decision.remaining]

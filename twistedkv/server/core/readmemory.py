@@ -66,7 +66,7 @@ _log = Logger()
 
 
 class ReadCall(Protocol):
-    """A read as the memory limits see it: a :class:`~twistedkv.protocols.rpc.Call`, or a similar request."""
+    """A read whose response counts against the memory limit, such as a :class:`~twistedkv.protocols.rpc.Call`."""
 
     peer: CallPeer
     message: bytes

@@ -30,7 +30,9 @@ from twistedkv.server.peersite import PeerRequest
 
 MEMBER_ID_PATH: Final = "/twistedkv/member-id"
 
-_IDENTIFY_S: Final = 3.0  # This timeout delays the start of a member whose old address drops packets.
+# The timeout of each request that asks which member is at a peer URL. A member that starts at a new address asks at its
+# old one, so its start takes this much longer if that address drops packets.
+_IDENTIFY_S: Final = 3.0
 # The timeouts of the requests that measure a round trip. The first one may have to connect, so it does not count.
 _PROBES_S: Final = (5.0, 2.5, 2.5)
 _CLOSED: Final = "it closed the connection without a response, as it does if it refuses a certificate; see its log"

@@ -282,7 +282,7 @@ class WatchFeed:
         self._unfinished_checks -= 1
 
     def _skip_pending(self) -> None:
-        """Let the synced watches get everything up to the store's revision from the database."""
+        """Drop the pending changes. The synced watches fall behind, and read those changes from the database."""
         self._missed = self.store.revision
         self._release(self.recent.drop_pending())
 
@@ -340,7 +340,7 @@ class WatchFeed:
         self._progress_due[answer] = None
 
     def cancel_progress(self, answer: AnswerProgress) -> None:
-        """Do not keep ``answer`` until the next batch."""
+        """Cancel a progress request that is waiting for a later revision, so that its stream can be freed."""
         self._progress_waiting.pop(answer, None)
 
     def _answer_progress(self) -> Steps[None]:

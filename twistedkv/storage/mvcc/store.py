@@ -4,7 +4,15 @@ The store works in memory and has one owner thread. :class:`KeyIndex` holds the 
 change is also added as a row to :attr:`Store.batch`, which is written to the database asynchronously. Older revisions
 and evicted values are only in the database: see :mod:`twistedkv.storage.mvcc.fetching`.
 
-A write transaction is one short step however many keys it deletes, so no reader sees it half done.
+A write transaction is one short step however many keys it deletes, so no reader sees it half done. For example, a
+transaction deletes a million keys:
+
+1. :meth:`Store.delete` removes their chunks from the index. For each chunk, it adds an ``Insertion`` to ``_later_rows``
+   and one to ``_later_changes``: a position in the list of rows or events, and a function that creates them.
+2. :meth:`Store.end` gives the watch hub the events, and :meth:`Store.take_batch` later gives the database the rows.
+   Both are a ``SplicedSequence``, which creates the items of a chunk when they are read.
+3. When such a sequence is dropped, its chunks go to :attr:`Store.trash`, because freeing a million keys at once would
+   block the reactor. The store's owner frees one chunk in each step.
 
 Source of the rules: etcd ``server/storage/mvcc/kvstore_txn.go`` and ``kvstore.go``.
 """
@@ -90,7 +98,7 @@ class Store:
         self._sub = 0
         # The changes of the open transaction. They are collected only for a subscriber.
         self._changes: list[KeyChange] = []
-        self._later_changes: list[Insertion[KeyChange]] = []
+        self._later_changes: list[Insertion[KeyChange]] = []  # The events of its large deletes, not yet created.
         self._later_chunks: list[IndexChunk] = []  # The deleted keys of _later_changes.
         self._new_batch()
 
@@ -334,8 +342,8 @@ class Store:
     def _new_batch(self) -> None:
         self.batch = Batch()
         self.batch_bytes = 0  # The approximate memory of the batch's rows.
-        self._later_rows: list[Insertion[RevisionRow]] = []
-        self._later_row_count = 0
+        self._later_rows: list[Insertion[RevisionRow]] = []  # The rows of the batch's large deletes, not yet created.
+        self._later_row_count = 0  # The number of rows that these deletes count as; see DELETE_WEIGHT_ROWS.
         self._cleared: list[ClearedPrefix] = []
 
     def subscribe(self, *queues: list[ChangeSet]) -> None:

@@ -70,6 +70,7 @@ def _optimize(connection: Connection, table: str) -> list[str]:
     try:
         rows = rows_of(connection, f"OPTIMIZE TABLE {table}")
     finally:
-        with suppress(SQLAlchemyError):  # A new connection has the setting anyway.
+        # Restore the timeout. If that fails, the connection is lost, and its replacement starts with the usual timeout.
+        with suppress(SQLAlchemyError):
             connection.exec_driver_sql(f"SET SESSION lock_wait_timeout = {usual_s}")
     return [row.Msg_text for row in rows if row.Msg_type.lower() == "error"]

@@ -40,7 +40,7 @@ async def describe_plan(session: ConsoleSession, subject: JobSubject, plan: Plan
 
 
 def describe_subject(subject: JobSubject, place: bytes) -> dict[str, object]:
-    """What the page needs to name a plan or a job."""
+    """The JSON fields from which the console builds the title of a plan or a job: its kind, and its prefixes."""
     names = {"place": base64_of(place), "from": base64_of(subject.source), "to": base64_of(subject.target)}
     return {"kind": subject.kind.value, "undone": subject.undone, **names}
 

@@ -2,6 +2,36 @@
 
 A row that a compaction has kept can be dropped only after its key has changed again. So each step goes on where the
 previous one has stopped, even if that belonged to an earlier compaction, and looks up the earlier rows of its keys.
+
+For example, a compaction at revision 6 examines the revisions 2 to 5 in one step:
+
+    revision  change    result
+    2         put a     dropped, because it is not the last examined row of its key
+    3         put b     dropped, because revision 6 replaces it
+    4         put a     kept
+    5         delete c  dropped, because it is a tombstone
+    6         put b     examined by the next step
+
+The step runs these statements, which are simplified. The first one returns kept = "4" and oldest = "2,3,5"::
+
+    SELECT count(*), group_concat(outcome), group_concat(oldest) FROM (
+      SELECT oldest, CASE coalesce((
+          SELECT coalesce((SELECT CONFIRMED FROM revisions WHERE <this row agrees with the entry>), REFUTED)
+          FROM key_revisions entry
+          WHERE entry.key = latest.key AND entry.revision BETWEEN latest.revision AND :compacted
+            AND (entry.revision > latest.revision OR <the entry is a tombstone>)
+          LIMIT 1
+        ), NO_REASON) WHEN NO_REASON THEN latest.revision WHEN REFUTED THEN -1 END AS outcome
+      FROM (
+        SELECT key, min(revision) AS oldest, max(revision) AS revision FROM revisions WHERE <examined> GROUP BY key
+      ) latest
+    );
+    DELETE FROM key_revisions
+      WHERE key IN (SELECT key FROM revisions WHERE revision IN (:oldest) AND revision NOT IN (:kept))
+        AND <examined> AND revision NOT IN (:kept);
+    DELETE FROM revisions WHERE <examined> AND revision NOT IN (:kept);
+
+A key's outcome is the revision to keep, NULL to drop all its examined rows, or -1 if an entry contradicts its row.
 """
 
 from __future__ import annotations
@@ -31,7 +61,9 @@ from twistedkv.storage.sql.usage import SpaceUsage
 # One step examines rows up to this size, because the database visits each page of the rows that it deletes.
 STEP_BYTES = 64 << 20
 STEP_KEYS = 5_000  # One step examines about this many keys. Each takes about 10 µs, and may change a page of the index.
+# Whether an entry is a reason to drop the last examined row of a key, and whether the entry's own row agrees with it.
 _NO_REASON, _CONFIRMED, _REFUTED = range(3)
+_CORRUPT_KEY = -1  # The outcome for a key whose reason is refuted. No revision is negative.
 MISMATCH = "the database is damaged: key_revisions does not match the rows of a compaction"
 
 _after, _stop, _compacted, _limit, _last_earlier = (
@@ -144,7 +176,7 @@ class _Deletion:
         )
         # Unlike NOT EXISTS, this cannot become a join that reads all entries.
         reason = reason_to_drop.limit(constant(1)).offset(constant(0)).scalar_subquery()
-        outcomes = (constant(_NO_REASON), latest.c.revision), (constant(_REFUTED), constant(-1))
+        outcomes = (constant(_NO_REASON), latest.c.revision), (constant(_REFUTED), constant(_CORRUPT_KEY))
         # This runs the subquery only once.
         outcome = case(*outcomes, value=func.coalesce(reason, constant(_NO_REASON)))
         self._kept = select(func.count(), dialect.joined(outcome, ","), dialect.joined(latest.c.oldest, ","))
@@ -162,9 +194,10 @@ class _Deletion:
     def run(self, connection: Connection, bounds: dict[str, object], rows: int, usage: SpaceUsage) -> tuple[int, int]:
         """Examine this many rows. Returns how many of them were deleted, and how many keys they had."""
         keys, kept, oldest = connection.execute(self._kept, bounds).one()
-        if kept and "-" in kept:
+        outcomes = kept.split(",") if kept else []
+        if str(_CORRUPT_KEY) in outcomes:
             raise DamagedError(MISMATCH)
-        dropped = rows - (kept.count(",") + 1 if kept else 0)
+        dropped = rows - len(outcomes)
         if dropped:
             bounds = {**bounds, "kept": kept or "", "oldest": oldest}
             if connection.execute(self._unindex, bounds).rowcount != dropped:

@@ -147,7 +147,10 @@ class PrimarySelector:
         return PrimarySelection(None, problem) if problem else PrimarySelection(only)
 
     def why_not_read(self, statuses: Sequence[ServerStatus]) -> str:
-        """Why a session that only reads must not take the first of these servers; empty if it may."""
+        """The reason to refuse a read-only session, or empty.
+
+        Outside a serving member, it is refused if several servers accept writes, because one of them may be outdated.
+        """
         writable = self._writable_servers(statuses)
         if self.is_serving or len(writable) < 2 or not any(status.role is ServerRole.PRIMARY for status in writable):
             return ""

@@ -189,6 +189,7 @@ def _leases(expressions: Expressions) -> Select[Any]:
 def _directory(expressions: Expressions) -> Select[Any]:
     table = buckets[Bucket.DIRECTORY]
     node = table.c
+    # Clients' keys are stored below /1/, and the cluster's own nodes below /0/. The view has the former, without "/1".
     path = func.coalesce(node.long_path, node.key)
     return _select(
         table,
@@ -198,9 +199,7 @@ def _directory(expressions: Expressions) -> Select[Any]:
         created_index=node.created_index,
         modified_index=node.modified_index,
         expiration=expressions.time(func.nullif(node.expires_ns, 0, type_=BigInteger) // 10**9),
-    ).where(
-        path >= expressions.constant(b"/1/"), path < expressions.constant(b"/10")
-    )  # These paths are the tree of the clients' keys.
+    ).where(path >= expressions.constant(b"/1/"), path < expressions.constant(b"/10"))
 
 
 def _members(expressions: Expressions) -> Select[Any]:
