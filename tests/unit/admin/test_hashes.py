@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -9,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.admin.facts import Finding, MemberFacts, Severity
 from twistedkv.admin.hashes import HashRound, check_hashes, compare_data
+from twistedkv.client import methods
+from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import DATABASE_FAILS, PermissionDeniedError
 from twistedkv.pb.rpc_pb2 import HashKVResponse, ResponseHeader, StatusResponse
 
@@ -24,16 +28,35 @@ def of(value: int, compacted: int = -1) -> HashKVResponse:
     return HashKVResponse(hash=value, compact_revision=compacted, hash_revision=7)
 
 
+class HashingServers:
+    """A channel to servers with these hashes, by their host names."""
+
+    def __init__(self, hashes):
+        self.hashes, self.asked = hashes, set()
+
+    def only(self, endpoint, wait_for_ready):
+        async def unary(method, request, timeout_s=None):
+            self.asked.add(endpoint.host)
+            return self.hashes[endpoint.host] if method is methods.HASH_KV else status(7)
+
+        return nullcontext(SimpleNamespace(unary=unary))
+
+
 class CompareDataTests(SynchronousTestCase):
     """Which members are asked for a hash."""
 
-    def test_member_whose_database_fails(self) -> None:
+    def test_skips_a_member_whose_database_fails_and_compares_the_others(self) -> None:
         """A member whose disk is full is not asked for its hash, because it would not answer."""
-        failing = status(7)
-        failing.errors.append(f"{DATABASE_FAILS}: the disk is full")
-        members = [MemberFacts("m1", 0xA1, status=status(7)), MemberFacts("m2", 0xA2, status=failing)]
-        channel: Any = None  # with only one member left, there is nothing to compare
-        self.assertEqual(self.successResultOf(Deferred.fromCoroutine(compare_data(channel, members))), [])
+        statuses = {name: status(7) for name in NAMES.values()}
+        statuses["m2"].errors.append(f"{DATABASE_FAILS}: the disk is full")
+        members = [
+            MemberFacts(name, member_id, endpoints=[Endpoint.parse(name)], status=statuses[name])
+            for member_id, name in NAMES.items()
+        ]
+        channel: Any = HashingServers({"m1": of(1), "m3": of(2)})
+        (finding,) = self.successResultOf(Deferred.fromCoroutine(compare_data(channel, members)))
+        self.assertEqual(channel.asked, {"m1", "m3"})
+        self.assertEqual(finding.level, Severity.PROBLEM)
 
 
 class HashTests(SynchronousTestCase):
