@@ -31,6 +31,7 @@ nav:
       - HTTP API: docs/http.md
       - Python client: docs/client.md
       - Python recipes: docs/recipes.md
+      - etcd's clients: docs/etcd-clients.md
       - Service discovery: docs/services.md
       - Templates and environment variables: docs/settings.md
       - SQL: docs/sql.md
@@ -45,6 +46,7 @@ nav:
       - Quotas: docs/quotas.md
       - Backup and restore: docs/backup.md
       - Monitoring: docs/monitoring.md
+      - Maintenance: docs/maintenance.md
       - PostgreSQL and MySQL: docs/databases.md
       - Helm chart: docs/helm.md
       - Kubernetes datastore: docs/kubernetes.md

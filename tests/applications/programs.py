@@ -14,8 +14,11 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
+from tests import ROOT
+from tests.support.etcd import V3_7
 from tests.support.install.cache import build_once, cached
 from tests.support.install.conda import install
+from tests.support.manual.examplefiles import example
 from tests.support.programs import require
 
 # For each release of Spring Cloud Consul, the releases of Spring Boot and Spring Cloud.
@@ -40,6 +43,22 @@ def spring_class_path(release: str) -> str:
 def go_program() -> Path:
     """Return the path of the program that uses Consul's Go library."""
     return _built("go", "go", "golang-go", "build", "-buildvcs=false", "-o", "application") / "application"
+
+
+def etcd_go_example() -> Path:
+    """Return the path of the manual's program for etcd's Go client, built with the modules of etcd 3.7."""
+    source = example("etcd/main.go")
+    module = ROOT / "tests" / "support" / "etcd" / V3_7
+    digest = sha256(source.read_bytes() + (module / "go.sum").read_bytes()).hexdigest()[:12]
+
+    def build(directory: Path) -> None:
+        # These are the flags of `make etcd`, so Go reuses the packages that it has compiled there.
+        flags = ("-trimpath", "-gcflags=all=-dwarf=false", "-ldflags=-s -w")
+        command = [require("go", package="golang-go"), "build", *flags, "-o", str(directory / "example"), str(source)]
+        subprocess.run(command, cwd=module, env=os.environ | {"CGO_ENABLED": "0"}, timeout=1200, check=True)
+
+    build_once(directory := cached(f"etcd-go-example-{digest}"), build)
+    return directory / "example"
 
 
 def consul_template() -> Path:
@@ -68,11 +87,11 @@ def patroni_packages() -> Path:
     """Return a directory for ``PYTHONPATH`` that has Patroni and its dependencies."""
 
     def build(directory: Path) -> None:
-        packages = (f"patroni[consul]=={_PATRONI_RELEASE}", "psycopg[binary]")
+        packages = (f"patroni[consul,etcd3]=={_PATRONI_RELEASE}", "psycopg[binary]")
         command = [sys.executable, "-m", "pip", "install", "--quiet", f"--target={directory}", *packages]
         subprocess.run(command, stdin=subprocess.DEVNULL, timeout=1200, check=True)
 
-    build_once(directory := cached(f"patroni-{_PATRONI_RELEASE}-{sys.implementation.cache_tag}"), build)
+    build_once(directory := cached(f"patroni-consul-etcd3-{_PATRONI_RELEASE}-{sys.implementation.cache_tag}"), build)
     return directory
 
 
@@ -96,6 +115,7 @@ if __name__ == "__main__":
         for release in _SPRING:
             spring_class_path(release)
         go_program()
+        etcd_go_example()
         consul_template()
         opentofu()
         patroni_packages()

@@ -1,9 +1,9 @@
 """Runs the shell commands of a page of the documentation as its reader would.
 
 A block of commands is indented, or a fence marked ``sh`` or ``console``, or one without a mark that begins with one of
-our commands. All blocks of a page run in their order in one directory that looks like a new checkout, with the
-variables that earlier blocks have exported. A block that starts servers is left running as soon as they serve. What the
-text before a block asks the reader to do is done, too:
+our commands. A fence may be indented under a step of a list. All blocks of a page run in their order in one directory
+that looks like a new checkout, with the variables that earlier blocks have exported. A block that starts servers is
+left running as soon as they serve. What the text before a block asks the reader to do is done, too:
 
 - *with Ctrl-C*, or *Ctrl-C stops*, stops the servers from above.
 - *as `NAME`*, before a fence in another language, saves it in a file.
@@ -88,9 +88,12 @@ def blocks(page: str) -> Iterator[Block]:
     """All blocks of a page."""
     end = 0
     for found in _BLOCK.finditer(page):
-        indented = found["indented"]
-        code = dedent(indented) if indented else found["fenced"]
-        language = found["language"] or ("sh" if indented or _COMMAND.match(code) else "")
+        block = found
+        if found["indented"]:  # A fence under a step of a list is indented, too.
+            block = _BLOCK.match(dedent(found["indented"])) or found
+        indented = block["indented"]
+        code = dedent(indented) if indented else block["fenced"]
+        language = block["language"] or ("sh" if indented or _COMMAND.match(code) else "")
         yield Block(page[end : found.start()], language, code)
         end = found.end()
 

@@ -33,6 +33,7 @@ _SCRIPTS: Final = (
     example("http/request.sh"),
     example("http/visits.mjs"),
     example("http/visits.py"),
+    example("http/watch.py"),
 )
 _OTHER_CA: Final = "REQUESTS_CA_BUNDLE=/dev/null"  # This variable must not override the CA that a program specifies.
 _LOCK: Final = "locks/job"
@@ -116,10 +117,10 @@ class CommandTests(_PageCase):
     def check(self, script: str, shown: str) -> None:
         """Run one command, and compare its output. A stream has to show its events while it is still open."""
         process, log = self._spawn(script)
-        if "text/event-stream" in script:
+        if "curl -N" in script:
 
             def has_events() -> bool:
-                return log.read_text().startswith(shown)
+                return _is_shown(log.read_text(), f"{shown}…\n")
 
             until(f"the stream has the events: {script}", has_events, HANG_S)
             self.assertIsNone(process.poll())
@@ -157,6 +158,15 @@ class CommandTests(_PageCase):
         self.connect().delete("visits")
         self.check("python visits.py", "1\n")
         self.check("python health.py", "200\n")
+
+    def test_websocket(self) -> None:
+        """One WebSocket carries two watches, and reports their changes."""
+        _, log = self._spawn("exec python watch.py a b")
+        until("both watches have started", lambda: log.read_text() == "watching\n" * 2, HANG_S)
+        kv = self.connect()
+        kv.put("b", "one")
+        kv.delete("b")
+        until("both changes are printed", lambda: log.read_text().endswith("PUT b one\nDELETE b \n"), HANG_S)
 
     def test_other_certificates(self) -> None:
         """curl works with the files from an invitation, and with those from ``certs/make.py``."""

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import json
+import re
 import shutil
 from typing import Final
 
+from twisted.logger import LogLevel
+from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
@@ -12,6 +16,7 @@ from tests.support.manual.documentation import Block, DocumentationCase, blocks,
 from tests.support.programs import require
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S
+from twistedkv.app.process.logging import json_line
 
 _DOCS: Final = ROOT / "docs"
 PAGES: Final = {path.relative_to(_DOCS).as_posix(): path.read_text() for path in _DOCS.rglob("*.md")}
@@ -22,6 +27,7 @@ RUN_BY: Final = {
     "backup.md": "tests/system/docs/test_backup_page.py",
     "cluster.md": "tests/system/docs/test_cluster_page.py",
     "databases.md": "tests/postgresql/test_setup_page.py",
+    "etcd-clients.md": "tests/system/docs/test_etcd_clients_page.py",
     "from-consul.md": "tests/system/docs/test_from_consul_page.py",
     "from-etcd.md": "tests/compat/tools/test_from_etcd_page.py",
     "http.md": "tests/system/docs/test_http_page.py",
@@ -33,7 +39,7 @@ RUN_BY: Final = {
     "security.md": "tests/system/cli/test_profiles.py",
     "services.md": "tests/system/docs/test_services_page.py",
     "tutorial.md": "tests/system/docs/test_tutorial.py",
-    "upgrading.md": "tests/long/test_upgrade.py",
+    "upgrading.md": "tests/system/docs/test_production_page.py",
 }
 
 
@@ -90,6 +96,14 @@ class PageTests(DocumentationCase):
         self.run_block(Block("", "sh", "tkv user add root:pw\ntkv auth enable\nexport TWISTEDKVCTL_USER=root:pw\n"))
         self.run_page(PAGES["quotas.md"])
 
+    def test_maintenance(self) -> None:
+        """The steps make a full database accept writes again."""
+        self.run_block(Block("", "sh", "twistedkv --data-dir=data --quota-backend-bytes=2MB\n"))
+        self.run_block(Block("", "sh", "while head -c 700000 /dev/urandom | tkv put large; do :; done\n"))
+        self.run_block(Block("", "sh", "tkv alarm list | grep NOSPACE\ntkv del large\n"))
+        self.run_page(PAGES["maintenance.md"])
+        self.run_block(Block("", "sh", "head -c 700000 /dev/urandom | tkv put large\n"))
+
     def test_reference_replicas(self) -> None:
         """Two replicas share a port, and serve writes and reads there."""
         self.run_page(PAGES["reference/replicas.md"].replace("tkv member invite", "tkv member invite --local"))
@@ -112,6 +126,14 @@ class CompletenessTests(SynchronousTestCase):
         self.assertEqual([path for path in RUN_BY.values() if not (ROOT / path).exists()], [])
 
 
+class LogFieldTests(SynchronousTestCase):
+    def test_all_fields_are_listed(self) -> None:
+        """The table in monitoring.md has the fields of a JSON log line that has all optional ones."""
+        event = {"log_level": LogLevel.warn, "log_time": 0, "log_failure": Failure(ValueError()), "etcd_error": "a"}
+        listed = re.findall(r"(?m)^\| `(\w+)`", section("monitoring.md", "Parse the logs"))
+        self.assertEqual(listed, list(json.loads(json_line(event))))
+
+
 class RunnerTests(DocumentationCase):
     """A page with a mistake fails."""
 
@@ -123,6 +145,11 @@ class RunnerTests(DocumentationCase):
         """An indented block ends with its indentation, and the blocks after it are found."""
         page = "A page\n\n    one\n\n    two\n\nMore text\n\n```sh\nthree\n```\n"
         self.assertEqual([block.code for block in blocks(page)], ["one\n\ntwo\n", "three\n"])
+
+    def test_fence_in_a_list(self) -> None:
+        """A fence under a step is read like any other."""
+        page = "1. A step\n\n    ```console\n    $ one\n    ```\n\n2. Another\n"
+        self.assertEqual([(block.language, block.code) for block in blocks(page)], [("console", "$ one\n")])
 
     def test_other_output(self) -> None:
         """Output that differs from the output on the page is noticed."""

@@ -1,4 +1,4 @@
-"""The commands in ``docs/production.md`` work on empty machines, together with those that they print."""
+"""The commands in ``docs/production.md`` and ``docs/upgrading.md``, and those that they print, work on new machines."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ from base64 import b64encode
 from datetime import UTC, datetime, timedelta
 
 from tests.support.manual.documentation import blocks, section
+from tests.support.programs import require
 from tests.support.servers.cluster import until
 from tests.support.servers.hosts import TIMEOUT_S, TKV, HostsCase
+from tests.support.servers.processes import ServerFailed
 
 SECRET = "a-value-that-must-stay-secret"
 PASSWORD = "a-password-that-must-stay-secret"
@@ -23,9 +25,9 @@ class ProductionPageTests(HostsCase):
         self.waiting = None  # a command that ends only after the next one
         self.a = self.host("a")
 
-    def follow(self, heading, *, only=slice(None), **replacements):
+    def follow(self, heading, *, page="production.md", only=slice(None), **replacements):
         """Run the blocks of a section, each on the machine that its first line names. Returns the last output."""
-        for block in list(blocks(section("production.md", heading)))[only]:
+        for block in list(blocks(section(page, heading)))[only]:
             script = block.script.replace("\\\n", "")
             for old, new in replacements.items():
                 script = re.sub(rf"\b{old}\b", new, script)
@@ -58,10 +60,16 @@ class ProductionPageTests(HostsCase):
             )  # it also says how to copy the directory
         return output
 
-    def assert_healthy(self):
-        """Doctor finds nothing, not even a warning, once the newest member has finished encrypting its database."""
-        doctor = "sudo tkv doctor --production"
-        until("doctor finds nothing", lambda: not re.search(r"(?m)^warning", self.a.run(doctor)), TIMEOUT_S)
+    def assert_healthy(self, *expected):
+        """Doctor has only the expected warnings, once the newest member has finished encrypting its database."""
+
+        def has_no_other_warning():
+            warnings = re.findall(r"(?m)^warning.*", self.a.run("sudo tkv doctor --production"))
+            if others := [line for line in warnings if not any(text in line for text in expected)]:
+                raise ServerFailed(others)
+            return True
+
+        until("doctor finds nothing", has_no_other_warning, TIMEOUT_S)
 
     def files_with(self, text):
         directories = [self.backups, *(host.disk for host in self.hosts.values())]
@@ -70,6 +78,7 @@ class ProductionPageTests(HostsCase):
         return {path for path in files if any(form in path.read_bytes() for form in forms)}
 
     def test_guide(self):
+        require("etcdctl", package="etcd-client")
         self.follow("Start the first member")
         self.follow("Add two members", only=slice(2))
         self.follow("Add two members", b="c")
@@ -81,18 +90,21 @@ class ProductionPageTests(HostsCase):
         self.follow("Add teams")
         self.assertNotEqual(shop.attempt("tkv put teams/blog/theme dark")[0], 0)
         shop.run(f"tkv put teams/shop/secret {SECRET}")
+        self.use_etcdctl(shop)
         self.host("b").run(f"sudo tkv user add ann:{PASSWORD}")
 
         self.recover_prefix(shop)
         self.replace_machine()
         self.follow("Change options")
         self.assert_healthy()
+        self.upgrade()
         self.assertEqual(shop.run("tkv get teams/shop/secret --print-value-only"), f"{SECRET}\n")
 
         key = self.a.run(f"cat {KEY}")
         self.follow("Uninstall")
         self.a.power_off()
-        self.follow("Recover from quorum loss")
+        self.follow("Recover from quorum loss", surviving="d")
+        self.assertNotIn("FORCE_NEW_CLUSTER", self.host("d").run("cat /etc/default/twistedkv"))
         self.assertEqual(self.host("d").run("sudo tkv put alone yes; sudo tkv member list").count("started"), 1)
         for host in self.hosts.values():
             host.power_off()
@@ -119,6 +131,29 @@ class ProductionPageTests(HostsCase):
         output, _ = self.waiting.communicate(timeout=TIMEOUT_S)
         self.assertEqual(self.waiting.returncode, 0, output)
         self.assertIn(self.host("d").address, self.host("d").run("sudo tkv member list"))
+
+    def upgrade(self):
+        """The machines have no package index, so a stand-in for pip records its arguments."""
+        pip = self.directory / "opt/twistedkv/bin/pip"
+        pip.write_text('#!/bin/sh\necho "$*" > /root/pip-arguments\n')
+        pip.chmod(0o755)
+        (install,) = blocks(section("production.md", "Install"))
+        extras = re.search(r"pip install '(.+)'", install.script)[1]
+        self.follow("Upgrade a cluster", page="upgrading.md", only=slice(1), any="a")
+        self.a.run("sudo tkv snapshot status before-upgrade.db")
+        for name in "dba":
+            self.follow("Upgrade a cluster", page="upgrading.md", only=slice(1, None), each=name)
+            self.assertEqual(self.host(name).run("cat pip-arguments"), f"install --upgrade {extras}\n")
+        self.assert_healthy("leader changes")
+
+    def use_etcdctl(self, shop):
+        """The commands in ``docs/etcd-clients.md`` work with the addresses of all members."""
+        invite, login = blocks(section("etcd-clients.md", "Get the files"))
+        (etcdctl,) = blocks(section("etcd-clients.md", "etcdctl"))
+        self.a.run(f"sudo {invite.script}")
+        shop.run(f"cat > invitation.txt; {login.script}", self.a.run("cat invitation.txt"))
+        urls = ",".join(re.findall(r"https://\S+:2379", self.a.run("sudo tkv member list")))
+        self.assertEqual(shop.run(etcdctl.script.replace("https://127.0.0.1:2379", urls)), etcdctl.output)
 
     def restore_cluster(self, key):
         new = self.host("e", 5)
