@@ -5,13 +5,16 @@ import os
 from pathlib import Path
 
 from hypothesis import HealthCheck, settings
+from hypothesis.configuration import set_hypothesis_home_dir
 from hypothesis.internal.conjecture import providers
 
+from tests.support.overhead import lower_overhead
 from tests.support.timeouts import limit_all_tests
 
 ROOT = Path(__file__).resolve().parents[1]  # The root directory of the checkout.
 
 limit_all_tests()
+lower_overhead()
 
 # Tests start programs while other threads make calls. gRPC's handlers for a fork then sometimes abort the new process.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
@@ -29,6 +32,8 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("twistedkv")
+# Otherwise each worker computes hypothesis' tables of Unicode again, and stores them in its temporary directory.
+set_hypothesis_home_dir(ROOT / ".hypothesis")
 if _IS_SEEDED:
     # hypothesis also draws the constants of all modules that are imported, so the examples would depend on the tests
     # that ran before. It has no setting for that.

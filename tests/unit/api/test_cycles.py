@@ -26,6 +26,7 @@ from twistedkv.server.watch import hub
 @contextmanager
 def frozen() -> Iterator[None]:
     """Freeze all objects for this block, and fail if it turns some of ours into garbage that is then not found."""
+    gc.unfreeze()  # earlier tests may have left frozen garbage
     gc.collect()
     gc.freeze()
     try:
