@@ -15,6 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember, methods_for_keys
 from tests.support.protocols.fakes import Wire
+from tests.support.sortedclock import SortedClock
 from twistedkv.api.http.site import HTTPSite
 from twistedkv.client.transport import channel as channels
 from twistedkv.client.transport.channel import Channel
@@ -33,7 +34,7 @@ T = TypeVar("T")
 _STEP_S = 0.05
 
 
-class _Reactor(MemoryReactorClock):
+class _Reactor(MemoryReactorClock, SortedClock):
     """Refuses negative delays, as real reactors do."""
 
     def callLater(self, when: float, what: Callable[..., object], *args: object, **kwargs: object) -> DelayedCall:
@@ -99,6 +100,7 @@ class MemoryCluster:
                 self._wires.append((port, Wire(self.reactor, factory.buildProtocol(None), self._serve(port))))
         self.reactor.advance(0)
         moved = False
+        self._wires = [(port, wire) for port, wire in self._wires if wire.client.connected or wire.server.connected]
         for port, wire in self._wires:
             moved |= port not in self.silent and transfer(wire)
         return moved
@@ -108,8 +110,11 @@ class MemoryCluster:
         end_s = self.reactor.seconds() + seconds
         self.pump()
         while self.reactor.seconds() < end_s:
-            self.reactor.advance(min(_STEP_S, end_s - self.reactor.seconds()))
-            self.pump()
+            step_s = min(_STEP_S, end_s - self.reactor.seconds())
+            is_due = self.reactor.next_due_s() <= self.reactor.seconds() + step_s
+            self.reactor.advance(step_s)
+            if is_due:  # otherwise the connections are still idle
+                self.pump()
 
     def close(self) -> None:
         """Stop all servers for good."""

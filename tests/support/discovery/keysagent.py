@@ -30,7 +30,8 @@ class KeysCase(AgentCase):
         self.start()
 
     def tearDown(self):
-        self.cluster.advance(65)  # This ends the queries that still wait.
+        if not all(each.value() for each in self.sent):
+            self.cluster.advance(65)  # This ends the queries that still wait.
         self.stop()
         super().tearDown()
 

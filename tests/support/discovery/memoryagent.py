@@ -40,6 +40,7 @@ class AgentCase(MemoryCommandCase):
 
     def setUp(self) -> None:
         super().setUp()
+        self.sent: list[StringTransport] = []
         self.catalog = Catalog(self.channel(), with_nodes=True)
         self.run_now(self.catalog.__aenter__())
         self.serve(self.catalog)
@@ -59,6 +60,7 @@ class AgentCase(MemoryCommandCase):
 
     def send(self, target: str, method: str = "GET", field: str = "Accept: */*", body: bytes = b"") -> StringTransport:
         transport = StringTransport()
+        self.sent.append(transport)
         self.connection = self.site.buildProtocol(None)
         self.connection.makeConnection(transport)
         head = f"{method} /v1/{target} HTTP/1.0\r\n{field}\r\nContent-Length: {len(body)}\r\n\r\n"

@@ -175,6 +175,7 @@ class ProcessClock:
     def __init__(self, clock: Any) -> None:
         self._clock = clock
         self._calls: list[IDelayedCall] = []
+        self._prune_at = 0  # At this length, the calls that have ended are removed from the list.
         self._dead = False
 
     def seconds(self) -> float:
@@ -184,7 +185,9 @@ class ProcessClock:
         call: IDelayedCall = self._clock.callLater(delay, callable, *args, **kw)
         if self._dead:  # a thread of the dead process has returned a result
             call.cancel()
-        self._calls = [each for each in self._calls if each.active()]
+        if len(self._calls) >= self._prune_at:
+            self._calls = [each for each in self._calls if each.active()]
+            self._prune_at = 2 * len(self._calls) + 10
         self._calls.append(call)
         return call
 

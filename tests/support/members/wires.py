@@ -14,6 +14,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.station import HeldWorker, Station
+from tests.support.sortedclock import SortedClock
 from twistedkv.errors import KVError
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode
 from twistedkv.protocols.peer.identity import VERSION_PATH
@@ -195,7 +196,7 @@ class WiredCase(SynchronousTestCase):
     """Tests of clusters. After each test all members are stopped, and no delayed calls may remain."""
 
     def setUp(self) -> None:
-        self.clock = Clock()
+        self.clock = SortedClock()
         self.wires = Wires(self.clock)
         self.directory = Path(self.mktemp())
         self.stations: dict[int, Station] = {}
@@ -262,8 +263,7 @@ class WiredCase(SynchronousTestCase):
 
     def _step(self, condition: Callable[[], object], end_s: float) -> None:
         for _ in range(MAX_STEPS):
-            calls = self.clock.getDelayedCalls()
-            due_s = min((call.getTime() for call in calls), default=end_s + 1)
+            due_s = self.clock.next_due_s()
             if condition() or due_s > end_s:
                 return
             self.clock.advance(max(0.0, due_s - self.clock.seconds()))
