@@ -17,10 +17,10 @@ VALUE = "VALUE"  # This word stands for the fields of an f-string.
 
 
 def texts() -> Iterator[str]:
-    """All strings of the package."""
+    """All strings of the modules that quote a command."""
     for file in (ROOT / "twistedkv").rglob("*.py"):
         source = file.read_text()
-        for node in ast.walk(ast.parse(source)) if "`" in source else ():
+        for node in ast.walk(ast.parse(source)) if "`tkv" in source else ():
             if isinstance(node, ast.JoinedStr):
                 yield "".join(part.value if isinstance(part, ast.Constant) else VALUE for part in node.values)
             elif isinstance(node, ast.Constant) and isinstance(node.value, str):

@@ -20,9 +20,10 @@ _POINTER = re.compile(r"tkv help ([a-z][\w/-]*(?: [a-z][\w-]*)*)")
 
 
 def _messages():
-    """All strings in the package, except docstrings that users do not see."""
+    """All strings in the modules that may refer to the manual, except docstrings that users do not see."""
     for path in (ROOT / "twistedkv").rglob("*.py"):
-        nodes = list(ast.walk(ast.parse(path.read_text())))
+        source = path.read_text()
+        nodes = list(ast.walk(ast.parse(source))) if "docs" in source or "help" in source else []
         commands = [each for each in nodes if "cls=" in " ".join(map(ast.unparse, getattr(each, "decorator_list", [])))]
         docstrings = {each.value for each in nodes if isinstance(each, ast.Expr)}
         hidden = docstrings - {getattr(each.body[0], "value", None) for each in commands}

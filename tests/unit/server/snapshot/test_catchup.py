@@ -5,7 +5,8 @@ from __future__ import annotations
 from tests.support.members.station import HeldWorker
 from tests.support.members.wires import WiredCase
 from twistedkv.server.persistence import walcompaction
-from twistedkv.server.snapshot.catchup import CHECK_S, SETTLED_S, STALLED_S
+from twistedkv.server.snapshot import catchup
+from twistedkv.server.snapshot.catchup import CHECK_S, SETTLED_S
 
 CATCH_UP = 5
 
@@ -73,7 +74,8 @@ class CatchUpTests(WiredCase):
 
     def test_follower_that_hangs(self) -> None:
         """The log is not kept for ever for a follower that makes no progress. It gets a new snapshot."""
-        self.write_for(STALLED_S - 10)
+        self.patch(catchup, "STALLED_S", 60.0)
+        self.write_for(50)
         self.assertTrue(self.keeps_log())
         self.run_for(12)
         self.assertFalse(self.keeps_log())
