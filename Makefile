@@ -25,8 +25,10 @@ UPGRADE := --upgrade
 COMPILE = build/lock/bin/uv pip compile --quiet --universal --python-version=3.11 --no-python-downloads \
 	--custom-compile-command='make lock' $(UPGRADE)
 
-# The process tests of the CI gate: a few for each real component, the slow ones first. None may assert on a duration.
+# The rest of the CI gate: the tests in memory that are marked with @slow, and a few process tests for each real
+# component, the long ones first. None may assert on a duration.
 COMPONENT_TESTS := \
+	tests.slow \
 	$(addprefix tests.system.,cluster.test_bucket cluster.test_cluster api.test_openapi api.test_http_curl \
 		api.test_http_nginx api.test_tenants cli.test_consul cli.test_consul_keys cli.test_consul_locks \
 		cli.test_consul_nodes cli.test_consul_registration cli.test_haproxy cli.test_key_space cli.test_serve \
@@ -52,7 +54,7 @@ PRODUCTION_TESTS := \
 BUILD := build/dist/bin/python -m build --quiet --outdir=dist --dependency-constraints-txt=constraints/dev.txt
 
 # What `make compiled` runs.
-TARGETS := test
+TARGETS := test test-slow
 
 # What an installation copies; the package itself is used where it is.
 INSTALLED := pyproject.toml constraints/dev.txt tap/twisted/plugins/twistedkv_tap.py
@@ -72,8 +74,11 @@ serve: .venv/.client ## Start one member on https://127.0.0.1:2379, with data an
 cluster: .venv/.client ## Start a local cluster of three members, with data and certificates in ./data-cluster.
 	@$(PY) -m twistedkv.cli cluster
 
-test: .venv/.dev ## Run the tests in memory, a short simulation and a smoke test. Needs only Python.
-	$(TRIAL) -j 3 tests.smoke tests.simulation tests.unit
+test: .venv/.dev ## Run the tests in memory that are not marked as slow, a short simulation and a smoke test. Needs only Python.
+	$(TRIAL) -j 3 tests.smoke tests.quick
+
+test-slow: .venv/.dev ## Run the tests in memory that are marked as slow, and most of the simulation. Needs only Python.
+	$(TRIAL) -j 3 tests.slow
 
 check: .venv/.dev .venv/.protoc ## Check style, types and generated files.
 	$(PY) -m ruff format --check .
@@ -98,12 +103,12 @@ check-console: tools/console/node_modules ## Check style and types of the consol
 vendor: tools/console/node_modules ## Bundle the console's editor, CodeMirror, again. Needs Node.js and npm.
 	npm --prefix tools/console --silent run vendor
 
-test-components: .venv/.dev .venv/.protoc install-programs ## Run the gate's tests with etcd, PostgreSQL, MariaDB, Chromium, S3, Consul, the proxies and Helm.
+test-components: .venv/.dev .venv/.protoc install-programs ## Run the slow tests in memory, and the gate's tests with etcd, PostgreSQL, MariaDB, Chromium, S3, Consul, the proxies and Helm.
 	$(TIER) $(COMPONENT_TESTS)
 
 test-all: ## Run all checks and tests except test-long, test-install, test-kubernetes and test-applications, in about 35 minutes.
-	@"$(PYTHON)" -m tools.ci --keep-going install-tools install-programs check check-console test coverage test-lowest \
-		test-system test-postgresql test-mysql test-console test-compat test-production compiled instructions \
+	@"$(PYTHON)" -m tools.ci --keep-going install-tools install-programs check check-console test test-slow coverage \
+		test-lowest test-system test-postgresql test-mysql test-console test-compat test-production compiled instructions \
 		bench-worst-cases
 
 test-system: .venv/.dev helm seaweedfs consul openapi-tools ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx, HAProxy, dig, Unbound, acl and Node.js.
@@ -147,7 +152,7 @@ test-lowest: .venv/.lowest ## Run the tests in memory on the lowest declared ver
 	.venv/lowest/bin/python -m twisted.trial -j 2 tests.system.client.test_openssl tests.unit
 
 # The copy shares .venv. --old-file keeps make from installing the copy there in place of the checkout.
-compiled: .venv/.dev ## Run `make test`, or the targets in TARGETS, in a compiled copy of the checkout. Needs gcc.
+compiled: .venv/.dev ## Run `make test test-slow`, or the targets in TARGETS, in a compiled copy of the checkout. Needs gcc.
 	$(PY) -m tools.compiling copy
 	cd build/compiled && PYTHONPATH="$$PWD" $(MAKE) --old-file=.venv/.dev --old-file=.venv/.lowest $(TARGETS)
 

@@ -8,6 +8,7 @@ from tests.simulation.faults import repair_all
 from tests.simulation.machines.network import PERFECT
 from tests.simulation.seedscase import SeedsCase
 from tests.simulation.world import World, scratch
+from tests.support.selection import slow
 from twistedkv.server.snapshot import catchup
 
 ABSENT_S = 5.0
@@ -46,9 +47,11 @@ class CatchUpTests(SeedsCase):
         self.flushLoggedErrors()  # already checked by the simulation
         return world.snapshots
 
+    @slow
     def test_one_snapshot(self) -> None:
         self.assertEqual(self.snapshots(), 1)
 
+    @slow
     def test_leader_that_gives_up(self) -> None:
         """If the leader does not wait for so long, the follower gets another snapshot, and still catches up."""
         self.patch(catchup, "STALLED_S", INSTALLATION_S / 2)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred, gatherResults
 
 from tests.simulation.distance import TIMEOUT_S, DistantCase
+from tests.support.selection import slow
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_KEEP_ALIVE
 
@@ -18,6 +19,7 @@ async def grant(world, count):
     await gatherResults([connection.ask_for_all(LEASE_GRANT, each, TIMEOUT_S) for each in requests])
 
 
+@slow
 class LeaseTests(DistantCase):
     def rate_of_one_stream(self, count, **changes):
         """The renewals per second if a follower gets ``count`` at once on one stream, as from Go's client."""

@@ -17,6 +17,7 @@ from twisted.internet.defer import Deferred
 from tests.simulation.actors.http.connection import HTTPConnection
 from tests.simulation.distance import ROLES, ROUND_TRIP_S, DistantCase
 from tests.support.clientside.plans import apply_all, batches
+from tests.support.selection import slow
 from twistedkv.agent.http.consul import registry
 from twistedkv.agent.http.consul.definitions import ServiceDefinition
 from twistedkv.agent.http.consul.jsonobject import JSONObject
@@ -289,9 +290,11 @@ class RoundTripTests(DistantCase):
                 wrong[step.name, role, clients] = counted
         self.assertEqual(wrong, {})
 
+    @slow
     def test_keys_and_watches(self):
         self.check(KEYS)
 
+    @slow
     def test_reads_are_fast_only_if_the_leader_announces_it(self):
         put, get = KEYS[:2]
         counted = self.counts((put, get), has_extensions=False)
@@ -320,21 +323,26 @@ class RoundTripTests(DistantCase):
         for role, count in syncs.items():
             self.assertTrue(1 < count < 1.6, (role, count))
 
+    @slow
     def test_leases_and_locks(self):
         self.check(LEASES_AND_LOCKS)
 
+    @slow
     def test_keys_with_a_ttl(self):
         self.check(KEYS_WITH_TTL)
 
     def test_logins(self):
         self.check(LOGIN)
 
+    @slow
     def test_registrations(self):
         self.check(SERVICES)
 
+    @slow
     def test_registrations_at_one_agent(self):
         self.check(AGENT)
 
+    @slow
     def test_import(self):
         self.check(IMPORT)
 

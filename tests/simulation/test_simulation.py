@@ -18,13 +18,19 @@ from tests.simulation.machines.network import PERFECT
 from tests.simulation.plan import ALL_FEATURES
 from tests.simulation.seedscase import SeedsCase
 from tests.simulation.world import scratch
+from tests.support.selection import slow
 
 
 class SimulationTests(SeedsCase):
     def test_guarantees_hold_under_faults(self) -> None:
         """No acknowledged write is lost, no read is outdated, no watch misses an event, and the cluster recovers."""
-        self.simulate(range(5), quotas=False)
+        self.simulate(range(1), quotas=False)
 
+    @slow
+    def test_guarantees_hold_for_more_seeds(self) -> None:
+        self.simulate(range(1, 5), quotas=False)
+
+    @slow
     def test_all_features_at_once(self) -> None:
         """The same is true where the features meet. Nobody reads after a revocation, and restores and the counts
         of quotas are exact."""
@@ -34,6 +40,7 @@ class SimulationTests(SeedsCase):
         expected = ("invite", "guest reads", "shut out", "restore", "audit", "write refused")
         self.assertEqual([what for what in expected if not happened[what]], [])
 
+    @slow
     def test_guarantees_hold_for_the_http_api(self) -> None:
         """Over HTTP, locks hold, long polls and streams miss nothing, and guests are shut out like others."""
         mild = {"faults": ("isolate",), "fault_pause_s": 4.0, "quality": PERFECT, "ordeal": "", "reconfigures": False}
@@ -45,16 +52,19 @@ class SimulationTests(SeedsCase):
         expected = ("next page", "heartbeat", "poll has waited", "stream resumes", "guest reads by HTTP")
         self.assertEqual([what for what in expected if not happened[what]], [])
 
+    @slow
     def test_a_leader_whose_disk_hangs(self) -> None:
         """The other members go on, and expire leases."""
         # This seed strikes the leader.
         (world,) = self.simulate(range(2, 3), size=3, ordeal="log hangs", chaos_s=5.0, quotas=False)
         self.assertGreater(world.promises.expired, 5)
 
+    @slow
     def test_single_member(self) -> None:
         """The guarantees also hold for a single member, which commits without an answer from others until some join."""
         self.simulate(range(7, 10), size=1, quotas=False)
 
+    @slow
     def test_guarantees_hold_with_replicas(self) -> None:
         """The guarantees also hold if clients use replicas."""
         worlds = self.simulate(range(10, 12), replicas=2, reconfigures=False, strict=False, quotas=False)
@@ -65,6 +75,7 @@ class SimulationTests(SeedsCase):
 class DeterminismTests(SeedsCase):
     """A failure can be reproduced with its seed."""
 
+    @slow
     def test_a_seed_gives_the_same_run_elsewhere(self) -> None:
         """Two runs of a seed are equal, even in processes with different hash seeds, which change the order of sets."""
         with scratch() as directory:

@@ -21,7 +21,7 @@ _MARK = "is_marked_as_slow"
 def slow(test: T) -> T:
     """Move a test, or all tests of a class and its subclasses, from ``make test`` to ``make test-components``.
 
-    This is for tests that need more than half a second of CPU time, and cannot be made cheaper.
+    This is for tests that need more than about a third of a second of CPU time, and cannot be made cheaper.
     """
     setattr(test, _MARK, True)
     return test

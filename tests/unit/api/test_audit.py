@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.members.services import ServingMember
 from tests.support.protocols.calls import RecordedCall
 from tests.support.protocols.messages import filled
+from tests.support.selection import slow
 from twistedkv.api.audit import AuditRecorder
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.config.redaction import TOKEN_PREFIX
@@ -217,6 +218,7 @@ class EveryMethodTests(SynchronousTestCase):
             self.assertEqual(line["user"], user, case)
         return line["result"]
 
+    @slow
     def test_each_change_and_each_denied_call_has_one_line_without_secrets(self) -> None:
         dice, results, users = Random(0), {}, [""] * 5 + ["ann"] * 20 + ["root"] * 5
         member = self.start()

@@ -15,6 +15,7 @@ from twisted.internet.defer import Deferred
 from tests.support.members.membercase import started
 from tests.support.members.rest import STREAM, RestCase
 from tests.support.members.services import ME
+from tests.support.selection import slow
 from tests.support.v2.keyscase import KeysCase
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.v3election_pb2 import CampaignRequest, LeaderRequest
@@ -42,6 +43,7 @@ def frozen() -> Iterator[None]:
     assert not left, left
 
 
+@slow
 class CallTests(RestCase):
     def test_a_watch_stream(self) -> None:
         call = self.member.call("Watch")

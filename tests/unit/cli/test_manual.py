@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
+from tests.support.selection import slow
 from twistedkv.cli.main import COMMANDS, main
 from twistedkv.cli.manual import pages
 from twistedkv.cli.manual.formatting import formatted
@@ -122,6 +123,7 @@ class HelpTests(SynchronousTestCase):
             beginning = option.help[:25]  # the rest may be on another line
             self.assertEqual((beginning in short, beginning in long), (False, True))
 
+    @slow
     def test_messages(self):
         """No message names a file that only a checkout has, and each ``tkv help`` in one works."""
         text = "\n".join([*_messages(), (ROOT / "contrib" / "alerts.yml").read_text()])

@@ -9,6 +9,7 @@ from twisted.internet.defer import CancelledError, Deferred
 
 from tests.support.clientside.blocks import BLOCKS, TTL_S
 from tests.support.clientside.memorycluster import MemoryClusterCase
+from tests.support.selection import slow
 from twistedkv.client import Client, KVError
 from twistedkv.pb.methods import LEASE_LEASES, TXN
 from twistedkv.pb.rpc_pb2 import LeaseLeasesRequest
@@ -75,6 +76,7 @@ class CancellationTests(MemoryClusterCase):
         self.assertEqual(task.cancelled(), was_running)
         return was_running
 
+    @slow
     def test_asyncio_task_is_cancelled_at_every_step(self):
         """An asyncio task holds nothing after a cancellation at any step.
 
@@ -105,6 +107,7 @@ class CancellationTests(MemoryClusterCase):
                 self.failureResultOf(running, CancelledError)
                 self.assert_nothing_is_held((name, step))
 
+    @slow
     def test_closing_waits_for_the_release(self):
         """A program that ends right after the cancellation leaves nothing behind either."""
         for name, job in JOBS.items():

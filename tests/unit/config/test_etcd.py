@@ -13,6 +13,7 @@ from twisted.logger import LogLevel
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
+from tests.support.selection import slow
 from tools.etcdflaglist import ETCD_FLAGS
 from twistedkv.config.gates import GATES
 from twistedkv.config.load import KNOWN, load_config
@@ -246,6 +247,7 @@ class EmptyValueTests(_Case):
             self.assertEqual(load_config({}, variables), self.default)
         self.assertEqual(self.warnings, [])
 
+    @slow
     def test_empty_values_in_files_count_as_unset(self) -> None:
         """In a file, an empty string, an empty list and a missing value count as unset, for every option."""
         path = Path(self.mktemp())

@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, Awaitable
 from typing import Any
 
 from tests.support.clientside.memorycluster import MemoryClusterCase
+from tests.support.selection import slow
 from twistedkv.client import methods
 from twistedkv.client.kv import replay
 from twistedkv.console.actions import latest, services
@@ -244,6 +245,7 @@ class TimedDeletionTests(DeletionTests):
 
 
 class HistorySearchTests(PastCase):
+    @slow
     def test_parallel_watches(self) -> None:
         """When the server rations a watch, several watches share the rest, and each event comes once."""
         self.write_others(3100)

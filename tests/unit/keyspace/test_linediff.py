@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.measurement.worstcases import repetitive_values
+from tests.support.selection import slow
 from twistedkv.keyspace.linediff import PREVIEW, DiffMark, line_diff
 from twistedkv.keyspace.seqdiff import diff_hunks
 
@@ -86,6 +87,7 @@ class LineDiffTests(SynchronousTestCase):
         _, removed, added = line_diff(b"\xff" * 4097 + b"\1", b"\xff" * 4097 + b"\2")
         self.assertEqual([removed.pieces, added.pieces], [("00001000: ff ", each, "") for each in ("01", "02")])
 
+    @slow
     @settings(max_examples=500)
     @given(VALUES, st.none() | VALUES, st.none() | VALUES, VALUES)
     def test_different_values_always_look_different(
@@ -112,6 +114,7 @@ class LineDiffTests(SynchronousTestCase):
             patched[gap.old_start : gap.old_end] = gap.new_of(new)
         self.assertEqual(patched, new)
 
+    @slow
     def test_bounded(self) -> None:
         """Large repetitive values, for which difflib needs hours, give a small diff."""
         for before, after in repetitive_values():

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from tests.support.clientside.plans import Content, PlanCase, apply_all, batches, omitted
+from tests.support.selection import slow
 from twistedkv.errors import (
     Code,
     LeaderChangedError,
@@ -247,6 +248,7 @@ class LostResponseTests(PlanCase):
         self.apply(self.run_now(kinds.plan_undo(self.planner(), application.receipt)))
         self.assertEqual(self.state(), self.before)
 
+    @slow
     def test_each_fate(self) -> None:
         """Whether it was applied, dropped or delayed, it takes effect once, and the plan goes on."""
         deletion = self.run_now(kinds.plan_delete(self.planner(), b"a/"))

@@ -9,6 +9,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from tests.support.clientside.plans import Content, PlanCase, apply_all, batches
+from tests.support.selection import slow
 from twistedkv.errors import RequestTimeoutError
 from twistedkv.keyspace.plans import kinds
 from twistedkv.keyspace.plans.executor import PlanExecutor, PlanReceipt, PlanStoppedError
@@ -57,6 +58,7 @@ class PropertyTests(PlanCase):
         self.intercept(methods.TXN, self.disturb)
         self.intercept(methods.RANGE, self.disturb)
 
+    @slow
     def test_plans(self) -> None:
         """Each seed has one plan, its undo and its redo."""
         for seed in range(SEEDS):

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
+from tests.support.selection import slow
 from twistedkv.pb import raft_pb2
 from twistedkv.raft.confchange import ConfChangeError, decode
 from twistedkv.raft.config import RaftConfig
@@ -280,6 +281,7 @@ class Cluster:
 
 
 class ClusterTests(SynchronousTestCase):
+    @slow
     @examples(8)
     @given(st.integers(0, 1 << 32), st.sampled_from([1, 3, 3, 5]), st.booleans())
     def test_promises_hold_under_faults(self, seed: int, size: int, pre_vote: bool) -> None:

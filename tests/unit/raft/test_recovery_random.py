@@ -7,6 +7,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.selection import slow
 from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import ConfState, Entry, HardState, Message, ProposalDropped, Role, Snapshot, SnapshotMeta
@@ -91,6 +92,7 @@ def _after(log: RaftLog, index: int) -> RaftLog:
 
 
 class RandomTests(SynchronousTestCase):
+    @slow
     def test_safety_and_recovery(self) -> None:
         """§5.2, §5.4: a term has one leader, and an index one committed entry. In the end all have their state."""
         for seed in range(SEEDS):

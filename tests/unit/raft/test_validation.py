@@ -11,6 +11,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.selection import slow
 from tests.unit.raft.nodes import (
     acknowledge,
     as_read,
@@ -372,6 +373,7 @@ class TableTests(SynchronousTestCase):
         node.advance(taken)
         self.assertEqual((node.leader, node.log.snapshot), (3, None))
 
+    @slow
     def test_out_of_range_numbers(self) -> None:
         """The highest possible numbers in any field have no effect, except that a lost log is detected."""
         for state, make in STATES.items():

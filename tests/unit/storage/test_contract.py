@@ -8,6 +8,7 @@ from typing import Any
 from twisted.trial.reporter import TestResult
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.selection import slow
 from tests.support.storage.contract import CountsLines
 from tests.unit.storage.soundbackends import BasicBackend, LastingBackend
 from twistedkv.storage.backend import Backend, BackendError, Batch, RevisionRow
@@ -101,6 +102,7 @@ DETECTED = {
 class BackendContractTests(SynchronousTestCase):
     """test_memory.py shows that the backend passes without the defects."""
 
+    @slow
     def test_each_defect_is_detected(self) -> None:
         """The message for each defect is one short line that begins with the broken promise."""
         for defective, (name, promise) in DETECTED.items():
@@ -118,6 +120,7 @@ class BackendContractTests(SynchronousTestCase):
             self.assertTrue(message.startswith(promise), message)
             self.assertLess(len(message), 800)
 
+    @slow
     def test_backend_without_optional_parts(self) -> None:
         """A backend that is not durable, never shrinks and has no optional methods passes the remaining tests."""
 

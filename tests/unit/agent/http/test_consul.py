@@ -8,6 +8,7 @@ from twisted.python.failure import Failure
 
 from tests.support.discovery.memoryagent import NODE, AgentCase
 from tests.support.discovery.statuses import gone, registered
+from tests.support.selection import slow
 from twistedkv.agent.http.consul.answers import ListCache, ListFilter, ListKey, ListKind
 from twistedkv.client.discovery import catalog as catalog_module
 from twistedkv.client.discovery.catalog import Catalog
@@ -230,6 +231,7 @@ class BlockingTests(ConsulCase):
         self.assertGreater(self.get(f"{WEB}?index={index}").index, index)
         self.run_now(catalog.__aexit__(None, None, None))
 
+    @slow
     def test_wait(self) -> None:
         """The default is five minutes and the maximum ten. Up to a sixteenth is added by chance."""
         index = self.get(WEB).index

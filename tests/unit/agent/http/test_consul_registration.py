@@ -9,6 +9,7 @@ from twisted.python.failure import Failure
 
 from tests.support.discovery.memoryagent import NODE
 from tests.support.discovery.registeringagent import PASSING, TTL, WEB, RegistrationCase
+from tests.support.selection import slow
 from twistedkv.agent.http.consul import pending, registry
 from twistedkv.agent.http.consul.nodekeys import LEASE_TTL_S
 from twistedkv.agent.http.consul.registry import AgentRegistry
@@ -133,6 +134,7 @@ class ConcurrencyTests(RegistrationCase):
             self.tell(f"service/deregister/{service}")
         return found
 
+    @slow
     def test_concurrent_changes_have_the_result_of_their_order(self):
         for seed in range(25):
             random = Random(seed)
@@ -250,6 +252,7 @@ class RestartTests(RegistrationCase):
         self.cluster.advance(30)
         self.assertEqual(self.ids(), [])
 
+    @slow
     def test_ttl_check_keeps_its_state_and_its_deadline(self):
         self.register(Check={"TTL": "5m"})
         self.register(ID="b", Port=81, Check={"TTL": "5m"})

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 
 from tests.support.clientside.memorycluster import MemoryClusterCase
+from tests.support.selection import slow
 from twistedkv.agent import retries
 from twistedkv.agent.supervisor import restarts
 from twistedkv.agent.supervisor.restarts import MAX_OUTAGE_S, RestartLock, group_of
@@ -97,6 +98,7 @@ class TurnTests(MemoryClusterCase):
         self.run_now(holder.close())
         self.assertEqual(len(done), 2)
 
+    @slow
     def test_long_outage(self) -> None:
         """An outage that goes on delays a restart only up to a limit, to which the time in the queue does not count."""
         self.patch(random, "uniform", lambda low, high: high)

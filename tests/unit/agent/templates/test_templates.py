@@ -18,6 +18,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.selection import slow
 from twistedkv.agent.templates import Template, TemplateFunctions
 from twistedkv.client import Instance, instances_in
 from twistedkv.commanderrors import CommandError
@@ -95,6 +96,7 @@ class TemplateTests(_Case):
             error = self.assertRaises(CommandError, self.render, f"a\n{source}\nb")
             self.assertRegex(str(error), rf"\A{self.file}:2: .+\Z")
 
+    @slow
     @settings(max_examples=60)
     @given(_DATA)
     def test_json_and_yaml(self, data: object) -> None:

@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.measurement.work import lines_of
 from tests.support.protocols.httpfakes import FORM, GET, PEER, Wire, parse, put, request
+from tests.support.selection import slow
 from twistedkv.api.http.site import AccessRules
 from twistedkv.gocompat.forms import MAX_BODY_BYTES
 from twistedkv.protocols.http import MAX_DISCARDED_BYTES, NO_FIELDS, CompleteResponse
@@ -366,6 +367,7 @@ class ManyWatchersTests(SynchronousTestCase):
 
     COUNT = 10_000
 
+    @slow
     def test_ten_thousand_long_polls(self) -> None:
         """Each takes a few kilobytes and no timer. All get an event for little work, and then their memory is freed."""
         wire = Wire()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from base64 import b64encode
 
 from tests.support.members.rest import STREAM, Connection, RestCase, basic
+from tests.support.selection import slow
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.server.auth.tokens import DEFAULT_TTL_S
@@ -152,6 +153,7 @@ class ExpiredTokenTests(RestCase):
         self.pass_time(10)
         self.assertEqual(poll.response().status, 304)
 
+    @slow
     def test_revocations(self) -> None:
         for name, request, status in (
             ("UserChangePassword", pb.AuthUserChangePasswordRequest(name="ann", password="new"), 401),

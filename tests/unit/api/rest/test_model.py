@@ -25,6 +25,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members import station
 from tests.support.members.rest import STREAM, STREAM_TYPE, Connection, Event, Response, RestMember
+from tests.support.selection import slow
 from tests.support.storage.kvmodel import KeyChange, Model
 from twistedkv.api.rest import directories
 from twistedkv.api.rest.watching import streams
@@ -787,6 +788,7 @@ def run_seed(case: SynchronousTestCase, seed: int) -> Counter[str]:
 
 
 class ModelTests(SynchronousTestCase):
+    @slow
     def test_random_requests(self) -> None:
         """Each response, event and lease is that of the model, and the seeds reach the rare cases."""
         seen: Counter[str] = Counter()

@@ -6,6 +6,7 @@ from itertools import pairwise
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember
+from tests.support.selection import slow
 from twistedkv.errors import StoppedError, TooManyOpsError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.scheduling.slices import SliceSize
@@ -87,6 +88,7 @@ class WorkTests(LargeCase):
         self.assertIsNone(call.error)
         return max(lines)
 
+    @slow
     def test_turns_do_not_grow_with_the_request(self):
         """With a thousand keys more, the longest turn has less than one line more for each of them."""
         delete = pb.DeleteRangeRequest(**ALL, prev_kv=True)

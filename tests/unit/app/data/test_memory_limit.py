@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tests.support.members.repair import SHORT_LOG, Machine, RepairCase
+from tests.support.selection import slow
 from twistedkv.app.service import explain
 from twistedkv.config.memory import BASE_BYTES, REQUEST_BYTES, MemoryLimit
 from twistedkv.errors import MustStopError
@@ -33,6 +34,7 @@ class MemoryLimitTests(RepairCase):
         self.assert_whole()
         self.assertEqual(machine.member.wal.node.log.compacted, applied)
 
+    @slow
     def test_lost_database_is_repaired(self) -> None:
         """A repair gets all values, from the member's own WAL or from the leader."""
         for size, options in ((1, {}), (3, SHORT_LOG)):

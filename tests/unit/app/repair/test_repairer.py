@@ -13,6 +13,7 @@ from tests.support.members.repair import SHORT_LOG, Machine, RepairCase
 from tests.support.members.station import HeldWorker
 from tests.support.members.workers import InlineWorker
 from tests.support.security.encryption import OLD, write_keys
+from tests.support.selection import slow
 from tests.support.storage.flips import flip_text
 from twistedkv.app.repair import repairer, state
 from twistedkv.app.repair.marker import MARKER_NAME
@@ -54,6 +55,7 @@ class PassingErrorTests(RepairCase):
         self.assertTrue(self.has_logged("page 7; cell 3"))
         self.assertFalse(self.has_logged("copy the file"))
 
+    @slow
     def test_single_member_outlasts_temporary_errors(self) -> None:
         """A single member outlasts wrong bytes, an unreadable disk, and an outage that begins during the check."""
         machines = self.cluster(1, SHORT_LOG)
@@ -289,15 +291,15 @@ class RemoteLogTests(RepairCase):
         confirmed_s: list[float] = []
         self.patch(WAL, "is_remote", True)
         self.patch(WAL, "confirm_owner", lambda _: confirmed_s.append(self.reactor.seconds()))
-        slow = HeldWorker()
-        self.patch(machine, "new_worker", lambda name: slow if name == "database" else InlineWorker())
+        database = HeldWorker()
+        self.patch(machine, "new_worker", lambda name: database if name == "database" else InlineWorker())
         machine.fail_reads(MALFORMED, is_passing=True)
         self.until(lambda: self.has_logged("examining the whole database"))
-        slow.held = True
+        database.held = True
         self.run_for(10)
         silent_s = self.reactor.seconds() - confirmed_s[-1]
         machine.read_error = None
-        slow.release()
+        database.release()
         self.assert_whole()
         self.assertLess(silent_s, 1)
 
@@ -317,6 +319,7 @@ class RemoteLogTests(RepairCase):
 
 
 class FileTests(RepairCase):
+    @slow
     def test_losses(self) -> None:
         """Each loss of an encrypted file is healed, and a file that had any content is kept."""
         option, keys = write_keys(Path(self.mktemp()), OLD).removeprefix("--").split("=")
@@ -347,6 +350,7 @@ class FileTests(RepairCase):
         self.until(lambda: machine.replacements)
         self.assert_whole()
 
+    @slow
     def test_full_disk(self) -> None:
         """The damaged file keeps its place until the new one could be written."""
         machine, *_ = self.cluster(2, SHORT_LOG, in_memory=False)
@@ -362,6 +366,7 @@ class FileTests(RepairCase):
         self.assert_whole()
         self.assertEqual([path.stat().st_ino for path in machine.kept], [inode])
 
+    @slow
     def test_sound_files_that_were_set_aside(self) -> None:
         """An earlier release has set all files aside. Each member takes back the one that is sound and its own."""
         machines = self.cluster(2, SHORT_LOG, in_memory=False)

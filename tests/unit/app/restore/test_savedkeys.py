@@ -6,6 +6,7 @@ import shutil
 import tempfile
 from pathlib import Path
 
+from tests.support.selection import slow
 from tests.unit.server.backup.shippingcase import ShippingCase
 from twistedkv.app.restore import BackupSource
 from twistedkv.app.restore.savedkeys import NotSavedError, read_saved_keys
@@ -76,6 +77,7 @@ class SavedKeysTests(ShippingCase):
             state.revision for state in self.assertRaises(NotSavedError, self.read, target, location=location).nearest
         ]
 
+    @slow
     def test_replay(self):
         """Each state is found by its revision and its time, although it was compacted. The backups stay as they are."""
         self.propose(compaction={"revision": self.targets[-1][0].revision})
@@ -126,6 +128,7 @@ class SavedKeysTests(ShippingCase):
         (choice,) = self.assertRaises(AmbiguousError, self.read, target, other_cluster=7).candidates
         self.assertEqual(self.values(target, other_cluster=7, series=choice.series), FIRST)
 
+    @slow
     def test_shared_location(self):
         """The backups of other clusters are no reason to ask."""
         (snapshot,) = self.snapshots()

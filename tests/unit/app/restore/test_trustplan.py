@@ -16,6 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.clientside.clirunner import CliRunner, Result
 from tests.support.security.encryption import NEW, OLD, files_with, keyring, write_keys
 from tests.support.security.pki import ensure_certificates, issue_certificates, real_now
+from tests.support.selection import slow
 from tests.support.storage.databases import sqlite_at
 from tests.support.storage.etcdfiles import buckets, saved
 from twistedkv.app.pki.cluster.records import authorities_of, described, id_of
@@ -355,6 +356,7 @@ class EncryptedTests(RestoreCase):
         self.add_snapshot(SERIES, authority(self.old), time_s=int(real_now().timestamp()) - 3600, revision=8)
         self.assertEqual(CliRunner().invoke(main, command).exit_code, 0)
 
+    @slow
     def test_signals(self) -> None:
         """All files are as before, also in TMPDIR and in a pki that was there, even if the signal is repeated."""
         self.patch(tempfile, "tempdir", str(self.directory))

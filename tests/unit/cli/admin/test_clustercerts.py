@@ -11,6 +11,7 @@ from twisted.internet.interfaces import IProtocol
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.reconcilers import ReconcilerCase, peer_with
+from tests.support.selection import slow
 from twistedkv.admin.users.invitations import proxies_among
 from twistedkv.app.member.client import own_endpoint
 from twistedkv.app.member.ports import log_failure
@@ -84,6 +85,7 @@ class RotationTests(ReconcilerCase):
         (new,) = self.files[1].authorities()
         self.assertNotIn(new, self.old)
 
+    @slow
     def test_asks_once(self) -> None:
         """The user is asked once, while both CAs are trusted. Without a terminal, no line is printed twice."""
         asked_in = []
@@ -93,6 +95,7 @@ class RotationTests(ReconcilerCase):
         lines = self.output.getvalue().splitlines()
         self.assertEqual((len([each for each in lines if not each.startswith(" ")]), len(set(lines))), (3, len(lines)))
 
+    @slow
     def test_user_declines(self) -> None:
         """If the user says no, both CAs stay, and the next command continues with the same new CA."""
 
@@ -106,6 +109,7 @@ class RotationTests(ReconcilerCase):
         self.assert_replaced()
         self.assertEqual(self.files[1].authorities(), [new])
 
+    @slow
     def test_names_who_is_late(self) -> None:
         """After its timeout the command names a client with the old CA, and succeeds once that has renewed."""
         shop = self.user("shop")
@@ -116,6 +120,7 @@ class RotationTests(ReconcilerCase):
         self.assert_replaced()
         self.assertEqual(self.registry.revoked, set())
 
+    @slow
     def test_force_after_finish(self) -> None:
         """``--force`` also ends a replacement that an earlier command has told to finish, and revokes who is late."""
         shop = self.user("shop")

@@ -16,6 +16,7 @@ import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.commands.changes import ChangeCase
+from tests.support.selection import slow
 from twistedkv.cli.keyspace import transfer
 from twistedkv.client import Client, InvalidSettingsError
 from twistedkv.client.settings.schema import settings_reader
@@ -55,6 +56,7 @@ def random_type(random, value):
 
 
 class RoundTripTests(SynchronousTestCase):
+    @slow
     def test_random_documents(self):
         """After an import, an export and another import, most settings are exact, and none differs silently."""
         random, is_exact = Random(1), Counter()

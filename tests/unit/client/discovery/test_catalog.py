@@ -8,6 +8,7 @@ from functools import partial
 from tests.support.discovery.readers import ReaderCase, ports, web
 from tests.support.logs import logged_warnings
 from tests.support.members.services import ServingMember, methods_for_keys
+from tests.support.selection import slow
 from twistedkv.client.discovery import catalog, entries
 from twistedkv.client.discovery.catalog import PERMISSION_CHECK_S, Catalog
 from twistedkv.client.discovery.instances import SERVICES
@@ -276,6 +277,7 @@ class OutageTests(CatalogCase):
         self.expire(1)
         self.assertEqual((self.passing(), len(self.catalog.statuses("web"))), ([2, 3, 4], 3))
 
+    @slow
     def test_flapping(self) -> None:
         """Further outages do not use up the grace period, nor begin it anew."""
         self.cut(20)

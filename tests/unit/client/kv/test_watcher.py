@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.clientside.memorycluster import MemoryClusterCase
 from tests.support.compiled import needs_plain_build
+from tests.support.selection import slow
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError
@@ -197,6 +198,7 @@ class WatcherTests(MemoryClusterCase):
 
 
 class UnluckyWatchTests(MemoryClusterCase):
+    @slow
     @given(steps=st.lists(st.sampled_from(("put", "delete", "cut", "down", "up", "silent", "wait")), max_size=60))
     @settings(max_examples=25)
     def test_every_change_arrives_once(self, steps: list[str]) -> None:

@@ -7,6 +7,7 @@ from collections import Counter
 from twisted.internet.defer import Deferred
 
 from tests.support.clientside.memorycluster import MemoryClusterCase
+from tests.support.selection import slow
 from twistedkv.client.client import Client
 
 CLIENTS = 40
@@ -28,6 +29,7 @@ class ReturnTests(MemoryClusterCase):
         self.assertEqual(returned.total(), CLIENTS)
         return max(returned.values())
 
+    @slow
     def test_watches(self):
         async def watch(client):
             async for _ in client.watch("key"):

@@ -18,6 +18,7 @@ from tests.support.members.peernet import CLUSTER, Network, pieces
 from tests.support.protocols.fakes import FakeSocket, Recorder
 from tests.support.security.pki import ensure_certificates
 from tests.support.security.revocation import revocation_list
+from tests.support.selection import slow
 from tests.unit.protocols.peer.network import APPEND, HEARTBEAT, VOTE, NetworkCase, append, snapshot
 from twistedkv.protocols.http1.bodies import chunk
 from twistedkv.protocols.peer import context, pipeline, streams
@@ -580,6 +581,7 @@ class SecureTests(SynchronousTestCase):
             network.settle()
         self.assertEqual(network.peers[1]._context.dialer.secured, set())
 
+    @slow
     def test_mutual_tls(self) -> None:
         """With certificates from the same CA, members communicate over TLS; others are refused."""
         made = ensure_certificates(self.mktemp())

@@ -12,6 +12,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.protocols.httpfakes import FORM, GET, Wire, parse, put
+from tests.support.selection import slow
 from tests.unit.protocols.requests import chunked
 from twistedkv.gocompat.forms import FORM_TYPE
 from twistedkv.protocols.http import CORS, JSON, MEASURED_BYTES, STATUS_LINES, CompleteResponse
@@ -179,6 +180,7 @@ class BatchTests(WriteCase):
 class SplitTests(WriteCase):
     """Requests that are split between reads."""
 
+    @slow
     def test_split_anywhere(self) -> None:
         """The responses do not depend on where the requests are split."""
         data = SMALL + GET.replace(b"foo", b"a") + SMALL.replace(b"value=1", b"value=2")

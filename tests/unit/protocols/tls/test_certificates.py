@@ -19,6 +19,7 @@ from tests.support.members.peernet import Network
 from tests.support.security.certificates import authority, certificate, signed_pair
 from tests.support.security.pki import ensure_certificates, with_own_certificates
 from tests.support.security.revocation import revocation_list
+from tests.support.selection import slow
 from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles
 from twistedkv.config.load import load_config
 from twistedkv.protocols.peer import origin
@@ -122,6 +123,7 @@ class RulesTests(SynchronousTestCase):
         path.write_bytes(revocation_list(*files, encoding=encoding))
         return str(path)
 
+    @slow
     def test_names(self) -> None:
         """A member with an allowed name can connect in both directions, others in neither."""
         self.assertTrue(self.talks())
@@ -130,6 +132,7 @@ class RulesTests(SynchronousTestCase):
         for names, right in {("localhost",): True, ("db.example",): False, ("db.example", "localhost"): True}.items():
             self.assertEqual(self.talks(allowed_hosts=names), right, names)
 
+    @slow
     def test_revocation(self) -> None:
         """A revocation list may be DER, as in etcd, or PEM."""
         for encoding in (Encoding.DER, Encoding.PEM):
@@ -146,6 +149,7 @@ class RulesTests(SynchronousTestCase):
         network.run(INTERVAL_S + 1)
         self.assertFalse(self.talk(network))
 
+    @slow
     def test_revoked_authority(self) -> None:
         """A member with a certificate from a revoked intermediate authority is refused, or soon disconnected."""
         root = authority(Path(self.mktemp()))

@@ -15,6 +15,7 @@ from cryptography.x509.oid import NameOID
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.selection import slow
 from twistedkv.errors import RPCError
 from twistedkv.server.auth import tokens as tokens_module
 from twistedkv.server.auth.tokens import SimpleTokens, TokenOptionError, TokenProvider, open_tokens
@@ -85,6 +86,7 @@ class SignedTokensTests(SynchronousTestCase):
         (self.directory / f"{name}.pem").write_bytes(private + certificate)
         (self.directory / f"{name}.both").write_bytes(private + public)
 
+    @slow
     def test_every_method(self) -> None:
         """A token is valid on each member that has the public key, or the HMAC secret."""
         self.pair("rsa", rsa.generate_private_key(65537, 2048))

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from tests.support.selection import slow
 from tests.unit.server.backup.shippingcase import ShippingCase
 from twistedkv.server.backup import backlog, shipper
 
 
 class OutageTests(ShippingCase):
+    @slow
     def test_a_long_outage(self) -> None:
         """Memory is limited, the wait is reported, and the gap is named and followed by a snapshot."""
         self.patch(backlog, "MAX_BYTES", 4000)
@@ -44,6 +46,7 @@ class OutageTests(ShippingCase):
         self.assertEqual(self.restored(), self.state())
         return time, state
 
+    @slow
     def test_one_member_outlasts_an_outage(self) -> None:
         """A member that outlasts an outage ships the changes that the other members lost when they crashed."""
         time, state = self.outage_with_crashes(2)

@@ -12,6 +12,7 @@ from pathlib import Path
 from twisted.logger import LogLevel, capturedLogs
 
 from tests.support.members.wires import WiredCase, founder
+from tests.support.selection import slow
 from tests.support.storage.databases import sqlite_at
 from tests.support.storage.replay import restore_to
 from tests.unit.server.backup.shippingcase import OPTIONS, ShippingCase, state_in
@@ -33,6 +34,7 @@ from twistedkv.storage.memory import MemoryBackend
 
 
 class ShippingTests(ShippingCase):
+    @slow
     def test_any_moment(self) -> None:
         """Every kind of state is as it was, across changes of leader, new snapshots and an outage of the location."""
         self.started(backup_every="1m", enable_v2="true", value_cache_bytes="0")
@@ -84,6 +86,7 @@ class ShippingTests(ShippingCase):
         self.run_for(11.0)
         self.assertEqual(self.restored(), self.state())
 
+    @slow
     def test_missing_and_damaged_objects(self) -> None:
         """Each is named, and the moments before it can still be restored."""
         self.started(1)
@@ -108,6 +111,7 @@ class ShippingTests(ShippingCase):
         snapshot.write_bytes(snapshot.read_bytes()[:-1] + b"?")
         self.assertIn(f"{snapshot.name} is damaged", self.refused("--at", time))
 
+    @slow
     def test_restarts(self) -> None:
         """The last changes are shipped at a stop, or else after the next start."""
         alone = self.started(1)
@@ -139,6 +143,7 @@ class ShippingTests(ShippingCase):
         self.put(1, 12.0)
         self.assertEqual(self.restored("--at", time), state)
 
+    @slow
     def test_separate_directories(self) -> None:
         """Members that do not share a directory each ship all changes."""
         founders = [founder(each) for each in (1, 2, 3)]
@@ -155,6 +160,7 @@ class ShippingTests(ShippingCase):
             self.store = store
             self.assertEqual(self.restored(), self.state())
 
+    @slow
     def test_a_restore_uses_the_cluster_version(self) -> None:
         """A restore applies transactions that read a future revision according to the cluster version.
 
@@ -174,6 +180,7 @@ class ShippingTests(ShippingCase):
             self.stop(alone)
             self.run_for(1.0)
 
+    @slow
     def test_another_history(self) -> None:
         """A member that has gone back in time begins a new series, and both histories can be restored."""
         self.started(1)
@@ -268,6 +275,7 @@ class ShippingTests(ShippingCase):
         later = datetime.fromtimestamp(self.clock.seconds() + 3 * 3600, UTC)
         self.assertIn("3h before", self.restore("--at", later.isoformat()).output)
 
+    @slow
     def test_an_entry_is_not_restored_before_its_commit(self) -> None:
         """An entry that is committed after a restart is not restored for the time when only one member's log had it."""
         leader = self.started()
@@ -305,6 +313,7 @@ class ShippingTests(ShippingCase):
         backup.stopService()
         self.assertEqual((self.spans(), self.restored()), ([old], state))
 
+    @slow
     def test_different_moments_are_different_clusters(self) -> None:
         """Members that were restored to different moments by mistake cannot form a cluster."""
         self.started(1)
@@ -395,6 +404,7 @@ class MemoryBackupStoreTests(WiredCase):
         archive.write(folder_of(series) + piece.name, [])
         self.assertEqual(choose(archive, RestoreTarget()).snapshot.point.last, 6)
 
+    @slow
     def test_a_burst(self) -> None:
         """More than the limit between two checks leaves no gap, as long as the location keeps up."""
         began_s = self.clock.seconds()

@@ -8,6 +8,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.protocols.calls import SlowCall
+from tests.support.selection import slow
 from twistedkv.config.memory import MemoryLimit
 from twistedkv.errors import Code, RPCError, StoppedError
 from twistedkv.pb.methods import RANGE
@@ -143,6 +144,7 @@ class ReadMemoryTests(SynchronousTestCase):
         self.failureResultOf(waiting.turn, StoppedError)
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
+    @slow
     def test_random_reads(self) -> None:
         """While reads come, grow and are cancelled, the limit holds. All end, and nothing is left."""
         for seed in range(20):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tests.support.members.station import HeldWorker
 from tests.support.members.wires import WiredCase
+from tests.support.selection import slow
 from twistedkv.server.persistence import walcompaction
 from twistedkv.server.snapshot import catchup
 from twistedkv.server.snapshot.catchup import CHECK_S, SETTLED_S
@@ -46,6 +47,7 @@ class CatchUpTests(WiredCase):
         self.assert_equal_states()
         self.assertEqual(self.wires.snapshots, [(self.late.member_id, True)] * snapshots)
 
+    @slow
     def test_slow_installation(self) -> None:
         """The entries after the snapshot are still there if its installation takes minutes."""
         self.write_for(120, steps=12)

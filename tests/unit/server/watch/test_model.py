@@ -14,6 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
 from tests.support.members.watchworld import NODELETE, NOPUT, PastChange, WatchWorld, create
+from tests.support.selection import slow
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
 from twistedkv.scheduling.slices import SliceSize
@@ -231,6 +232,7 @@ class ModelTests(SynchronousTestCase):
         ):
             self.patch(module, name, value)
 
+    @slow
     @examples(40)
     @given(steps, st.sampled_from([1, 3, 10_000]), st.sampled_from([None, SliceSize(1, 100), SliceSize(4, 900)]))
     @example(  # the stream is closed while it creates a watch
@@ -249,6 +251,7 @@ class ModelTests(SynchronousTestCase):
         by a snapshot: no event is missed, repeated or torn from its revision, and a progress notice is true."""
         self.follow(script, recent, size, "abb")
 
+    @slow
     def test_clients_move_between_feeds(self) -> None:
         """The same holds while clients keep moving between the shared feed, their own and that of further clients,
         mostly in the middle of a batch. And no watch gets a change from after the loss of its permission."""

@@ -10,6 +10,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.security.encryption import MARKER, NEW, OLD, beginning, files_with, keyring
+from tests.support.selection import slow
 from tests.support.storage.contract import CountsLines, without_sql
 from tests.unit.storage.soundbackends import BasicBackend, LastingBackend
 from twistedkv.app.data.urls import open_backend
@@ -86,6 +87,7 @@ class EncryptedTests(SynchronousTestCase):
             change_key(backend)
         return content(backend)
 
+    @slow
     def test_switching_on_and_a_new_key(self) -> None:
         """With a restart after each step, the content stays equal, and nothing remains of the former form."""
         expected = self.fill()

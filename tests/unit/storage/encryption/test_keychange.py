@@ -9,6 +9,7 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.security.encryption import MARKER, NEW, OLD, keyring
+from tests.support.selection import slow
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, RevisionTime
 from twistedkv.storage.contract import EVERYTHING, put, tombstone
@@ -73,6 +74,7 @@ def random_batch(dice: Random, main: int) -> Batch:
 
 
 class KeyChangeTests(SynchronousTestCase):
+    @slow
     def test_any_order_in_memory(self) -> None:
         """Whatever happens between the steps, the content stays equal, and in the end one key opens all of it."""
         for seed in range(40):

@@ -8,6 +8,7 @@ from itertools import product
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.selection import slow
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.storage.backend import MAX_MAIN, SUB_MASK, Batch, DamagedError, RevisionRow, pack
 from twistedkv.storage.memory import MemoryBackend
@@ -79,6 +80,7 @@ class PageTests(SynchronousTestCase):
 
 
 class DamageTests(SynchronousTestCase):
+    @slow
     def test_each_field_and_type(self) -> None:
         """Reading by columns finds any changed field, also if its type has changed, or other rows have no checksum."""
         rows = [RevisionRow(pack(main), b"k", 2, main, 7, b"v", False) for main in range(2, 5)]

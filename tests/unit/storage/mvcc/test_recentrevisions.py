@@ -14,6 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.compiled import needs_plain_build
 from tests.support.examples import examples
 from tests.support.measurement.work import LineCounter
+from tests.support.selection import slow
 from tests.support.storage.kvmodel import Model
 from tests.support.storage.requests import Request, next_page
 from tests.support.storage.steps import TINY, answered, finished
@@ -101,6 +102,7 @@ class PastCase(SynchronousTestCase):
 
 
 class ModelTests(PastCase):
+    @slow
     @examples(25)
     @given(seed=st.integers(0, 1 << 32))
     def test_pages_of_any_revision(self, seed: int) -> None:

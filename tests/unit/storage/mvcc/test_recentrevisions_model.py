@@ -7,6 +7,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.selection import slow
 from tests.support.storage.databases import OnSQLite, WithBackend
 from tests.support.storage.kvmodel import Model
 from tests.support.storage.requests import Request, next_page
@@ -132,5 +133,6 @@ class MixedTests(WithBackend, OnSQLite, SynchronousTestCase):
                     readers[number] = self.read_pages()
         self.assertGreater(self.answered, ROUNDS)
 
+    @slow
     def test_reads_among_changes(self) -> None:
         self.mix(seed=0)

@@ -6,6 +6,7 @@ import sys
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.selection import slow
 from tests.support.storage.databases import run_python
 from twistedkv.app.data.urls import canonical_storage, open_backend, shown_storage
 from twistedkv.storage.backend import BackendError
@@ -42,6 +43,7 @@ class URLTests(SynchronousTestCase):
             error = self.assertRaises(BackendError, open_backend, f"mysql://{rest}")
             self.assertNotIn("secret", f"{error} {canonical_storage(f'mysql://{rest}')}")
 
+    @slow
     def test_missing_driver(self) -> None:
         """Without PyMySQL, the error names the extra."""
         program = "import sys; sys.modules['pymysql'] = None\nfrom twistedkv.app.data.urls import open_backend\n"

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from tests.support.members.repair import RepairCase
+from tests.support.selection import slow
 from tests.support.storage.databases import OnSQLite
 from tests.support.storage.inconsistent import InconsistentTablesCases
 
 
+@slow
 class InconsistentTablesTests(InconsistentTablesCases, OnSQLite, RepairCase):
     pass

@@ -12,6 +12,7 @@ from sqlalchemy import URL, Connection, Engine, Table
 from twisted.trial.reporter import TestResult
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.selection import slow
 from twistedkv.storage.backend import Backend, Batch, Bucket, DamagedError
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, BackendContract, put
 from twistedkv.storage.sql.backend import SQLBackend
@@ -118,6 +119,7 @@ class PortableTests(SynchronousTestCase):
         self.assertEqual((result.errors, result.skips), ([], []))
         return [failure.getErrorMessage() for _, failure in result.failures]
 
+    @slow
     def test_sound_dialects(self) -> None:
         """Dialects for the previous release work unchanged, and so does a database that lacks optional features."""
         for dialect in (TinySQL, WithOverrides, Limited):

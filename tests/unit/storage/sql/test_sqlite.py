@@ -14,6 +14,7 @@ from pathlib import Path
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.selection import slow
 from tests.support.storage.databases import OnSQLite, WithBackend, run_python, sqlite_at, start_python
 from twistedkv.storage.backend import BackendError, Batch, Bucket
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put
@@ -104,6 +105,7 @@ class SQLiteTests(WithBackend, OnSQLite, SynchronousTestCase):
         self.assertEqual(self.pragma("busy_timeout"), 5_000)
         self.backend.sync()
 
+    @slow
     def test_another_process_is_refused(self) -> None:
         """A second process that opens the same file gets a one-line error."""
         _, errors = run_python(OPEN_IN_A_PROCESS, self.storage)
@@ -117,6 +119,7 @@ class SQLiteTests(WithBackend, OnSQLite, SynchronousTestCase):
         self.assertEqual(str(error), f"sqlite:///{link}: {IN_USE}")
         self.backend.write(Batch([put(1, b"key")]))
 
+    @slow
     def test_killed_process_loses_nothing(self) -> None:
         """After a process was killed, all batches that it had written are there, and the lock is free."""
         self.backend.close()
@@ -127,6 +130,7 @@ class SQLiteTests(WithBackend, OnSQLite, SynchronousTestCase):
         self.assertEqual(self.backend.range_at(b"key9", None, EVERYTHING), rows[8:9])
         self.assertEqual(self.backend.records(Bucket.META), {b"applied": b"300"})
 
+    @slow
     def test_killed_during_a_replacement(self) -> None:
         """If a process is killed near the end of a replacement, the old state is intact."""
         rows = [put(main, b"key%d" % (main % 90), b"old") for main in range(1, 301)]
@@ -167,6 +171,7 @@ class SQLiteTests(WithBackend, OnSQLite, SynchronousTestCase):
         self.assertEqual(self.backend.scan(0, EVERYTHING, 1_000), [batch.rows[0] for batch in new])
         self.assertEqual(self.backend.records(Bucket.META), {})
 
+    @slow
     def test_replacement_leaves_no_large_log(self) -> None:
         """After a large replacement, the next call of size() truncates the -wal file."""
         rows = [put(main, b"key%d" % main, bytes(10_000)) for main in range(1, 5_001)]

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from tests.support.examples import examples
 from tests.support.logs import logged_warnings
+from tests.support.selection import slow
 from tests.support.storage.walcase import SMALL, WALCase, entries, fill
 from tests.support.storage.walcontract import WALContract
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
@@ -183,6 +184,7 @@ class DamageTests(WALCase):
                 self.assertIn(len(recovered.entries), {whole, sum(end <= cut for end in ends)})
                 self.assertEqual(recovered.entries, everything[: len(recovered.entries)])
 
+    @slow
     def test_every_single_byte_flipped(self) -> None:
         """A single wrong byte is detected, unless it is in padding or in unused space."""
         content, (_, *ends) = self.write_log()

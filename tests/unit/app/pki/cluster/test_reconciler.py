@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.logs import logged_warnings
 from tests.support.members.reconcilers import BEGIN, ReconcilerCase
 from tests.support.members.wires import removed
+from tests.support.selection import slow
 from twistedkv.app.pki.cluster import records, rotation
 from twistedkv.app.pki.cluster.reconciler import INTERVAL_S, ReconcilerState
 from twistedkv.app.pki.cluster.records import authorities_of, id_of
@@ -242,6 +243,7 @@ class RepeatabilityTests(SynchronousTestCase):
         case.tearDown()
         return seen
 
+    @slow
     def test_other_keys_same_history(self) -> None:
         """Renewals and a new CA take the same course with other keys, so that a simulation can repeat a run."""
         self.assertEqual(self.history(), self.history())
@@ -277,6 +279,7 @@ class RotationTests(ReconcilerCase):
         self.writer(1).propose([pb.Record(authority=authority)])
         self.run_for(3.0)
 
+    @slow
     def test_stages(self) -> None:
         """The old CA stays for a member that is down, a client, an invitation, a connection, and the command."""
         shop, invitation = self.user("shop"), self.invite("ann")
@@ -310,6 +313,7 @@ class RotationTests(ReconcilerCase):
         self.reconcilers[3].startService()
         self.until_stage(pb.CLIENTS)
 
+    @slow
     def test_forced(self) -> None:
         """A forced replacement leaves a member behind, and revokes the old clients in entries of limited size."""
         self.patch(records, "MAX_RECORDS", 2)
@@ -323,6 +327,7 @@ class RotationTests(ReconcilerCase):
         self.assert_replaced()
         self.assertEqual(self.registry.revoked, set(map(id_of, late)))
 
+    @slow
     def test_last_call(self) -> None:
         """Shortly before the old CA expires, the replacement stops waiting for a member that is down."""
         self.answer("Adopt", ADOPT)
@@ -335,6 +340,7 @@ class RotationTests(ReconcilerCase):
         self.jump(days=2)
         self.assert_replaced()
 
+    @slow
     def test_wrong_clock(self) -> None:
         """A leader whose clock stays years ahead cannot give the others a CA that is not valid yet."""
         self.answer("Adopt", ADOPT)
@@ -344,6 +350,7 @@ class RotationTests(ReconcilerCase):
         self.run_for(15.0)
         self.assertEqual((self.registry.authority.stage, self.issuers(2)), (pb.TRUSTING, [self.old.subject] * 3))
 
+    @slow
     def test_old_key_after_a_failed_write(self) -> None:
         """The old CA's key is dropped even if the first attempts to write the file fail."""
         self.answer("Rotate", ROTATE)
@@ -354,6 +361,7 @@ class RotationTests(ReconcilerCase):
         obstacle.rmdir()
         self.assert_replaced()
 
+    @slow
     def test_creator_is_lost(self) -> None:
         """If the only member with the new key is gone, the next leader creates another CA."""
         self.answer("Adopt", ADOPT)
@@ -375,6 +383,7 @@ class RotationTests(ReconcilerCase):
         self.assertTrue(is_signed_by(self.user("shop"), self.old))
         self.assertEqual(authorities_of(self.registry.authority), [self.old])
 
+    @slow
     def test_restored_without_the_new_key(self) -> None:
         """A restored replacement begins again if no member has the new key, but not while one might have it."""
         self.answer("Adopt", ADOPT)
@@ -386,6 +395,7 @@ class RotationTests(ReconcilerCase):
         self.answer("Rotate", FINISH)
         self.assertNotEqual(self.assert_replaced(), lost)
 
+    @slow
     def test_twelve_years(self) -> None:
         """Without any command, no certificate expires, and a client always has the CA of all servers."""
         client, trusted = self.files[1].certificates()[-1], [self.old]

@@ -10,6 +10,7 @@ from cryptography import x509
 from tests.simulation.machines.tls import shake_hands, without_date_checks
 from tests.support.members.reconcilers import ReconcilerCase
 from tests.support.security.pki import limit_path_length
+from tests.support.selection import slow
 from twistedkv.app.pki.cluster.owncertificates import ProgressReporter
 from twistedkv.app.pki.cluster.records import id_of
 from twistedkv.app.pki.files import crosssigning
@@ -78,6 +79,7 @@ class RotationCase(ReconcilerCase):
 
 
 class CrossSigningTests(RotationCase):
+    @slow
     def test_each_stage_of_two_replacements(self) -> None:
         """All earlier CAs verify all members at each moment, although only the newest CA and its key are left."""
         self.found()
@@ -99,6 +101,7 @@ class CrossSigningTests(RotationCase):
         self.assertTrue(self.verifies(self.newest))
         self.assertEqual([key.public_key() for key in self.files[2].keys()], [self.newest.public_key()])  # noqa: SIM118
 
+    @slow
     def test_renewal_and_restart(self) -> None:
         """A renewal keeps the cross-certificates without a quorum, and a member without them gets them at its start."""
         self.found()
@@ -244,6 +247,7 @@ class RestartTests(RotationCase):
         self.renewed(self.shop)
         self.assertEqual(self.awaited(), [])
 
+    @slow
     def test_ca_of_an_earlier_release(self) -> None:
         """The program is waited for, also while it is disconnected, until it was restarted after its renewal."""
         limit_path_length(self.ca, 0)
@@ -271,6 +275,7 @@ class RestartTests(RotationCase):
         self.answer("Revoke", pb.RevokeRequest(name="shop"))
         self.assertEqual(self.awaited(), [])
 
+    @slow
     def test_member_of_an_earlier_release(self) -> None:
         """The program is waited for until all members send cross-certificates."""
         current, earlier_releases = ProgressReporter._progress, {3}

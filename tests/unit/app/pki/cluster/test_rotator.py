@@ -9,6 +9,7 @@ from datetime import timedelta
 from cryptography import x509
 
 from tests.support.members.reconcilers import ReconcilerCase
+from tests.support.selection import slow
 from twistedkv.app.pki.cluster.records import authorities_of, id_of
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.issued import new_key
@@ -42,6 +43,7 @@ class WrongClockTests(ReconcilerCase):
         for files in self.files.values():
             self.assert_valid(*files.authorities(), *files.certificates())
 
+    @slow
     def test_for_a_day(self) -> None:
         """The leader, a follower or all members forget nothing, and begin no new CA."""
         for days, members in ((LAST_DAYS, [1]), (8 * YEAR, [2]), (8 * YEAR, [1, 2, 3]), (500, [1, 2, 3])):
@@ -49,6 +51,7 @@ class WrongClockTests(ReconcilerCase):
                 self.jump(days=1)
             self.assert_unharmed(pb.STEADY)
 
+    @slow
     def test_during_a_replacement(self) -> None:
         """The old CA stays for a client that needs it, and the replacement ends when that client has renewed."""
         self.answer("Rotate", pb.RotateRequest())
@@ -62,6 +65,7 @@ class WrongClockTests(ReconcilerCase):
         self.renewed(self.shop)
         self.until_stage(pb.STEADY)
 
+    @slow
     def test_new_authority(self) -> None:
         """A CA that an administrator has asked for is valid by the right time, and lasts."""
         for days in (8 * YEAR, -12 * YEAR):
@@ -74,6 +78,7 @@ class WrongClockTests(ReconcilerCase):
             self.until_stage(pb.STEADY)
             self.assertEqual(authorities_of(self.registry.authority), [new])
 
+    @slow
     def test_old_authority_stays_for_a_year(self) -> None:
         """The year for clients that no member knows does not begin at a time that is too early."""
         self.jump(days=500)
