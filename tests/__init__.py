@@ -1,4 +1,7 @@
-"""The tests, in one folder for each tier. CONTRIBUTING.md describes the tiers; ``support`` has what they share."""
+"""The tests, in one folder for each tier. ``make help`` describes the tiers; ``support`` has what they share.
+
+A test that hangs gets an error; see :mod:`tests.support.timeouts`.
+"""
 
 import logging
 import os

@@ -301,8 +301,9 @@ async def revoke(channel: Channel, name: str, require_all: bool) -> None:
     """Revoke certificates, and wait until each member rejects them and has closed their connections.
 
     NAME selects all certificates and invitations of a user. An ID from `certs list`, or a FILE that ends with .crt or
-    .pem, selects one certificate. A member whose client.crt is revoked creates a new one. A revocation cannot be
-    undone; invite the user again. A browser that was signed in to the console with such a certificate is signed out.
+    .pem, selects one certificate and its renewals. A member whose client.crt is revoked creates a new one. A revocation
+    cannot be undone; invite the user again. A browser that was signed in to the console with such a certificate is
+    signed out.
 
     Only FILE works for a certificate from `certs create` that has never connected, and for the peer.crt and client.crt
     of a member that was removed before the first invitation or `certs adopt`.

@@ -3,6 +3,9 @@
 Simple tokens are random. All members get them from the log, and store them only in memory. A JSON Web Token contains
 the user's name and a signature, so members do not store it, and other programs can issue tokens, too.
 
+A token only names a user, who has the roles that are stored in the cluster. Groups of an external identity provider
+have no counterpart.
+
 Source: etcd ``server/auth/simple_token.go``, ``jwt.go`` and ``options.go``.
 """
 

@@ -1,1 +1,4 @@
-"""Metrics of a member, for Prometheus and the statistics of the v2 API."""
+"""Metrics of a member, for Prometheus and the statistics of the v2 API.
+
+The metrics of a standby, which has no member yet, are in :mod:`twistedkv.api.standby`.
+"""
