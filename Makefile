@@ -25,10 +25,8 @@ UPGRADE := --upgrade
 COMPILE = build/lock/bin/uv pip compile --quiet --universal --python-version=3.11 --no-python-downloads \
 	--custom-compile-command='make lock' $(UPGRADE)
 
-# The rest of the CI gate: the tests in memory that are marked with @slow, and a few process tests for each real
-# component, the long ones first. None may assert on a duration.
+# The process tests of the CI gate: a few for each real component, the slow ones first. None may assert on a duration.
 COMPONENT_TESTS := \
-	tests.slow \
 	$(addprefix tests.system.,cluster.test_bucket cluster.test_cluster api.test_openapi api.test_http_curl \
 		api.test_http_nginx api.test_tenants cli.test_consul cli.test_consul_keys cli.test_consul_locks \
 		cli.test_consul_nodes cli.test_consul_registration cli.test_haproxy cli.test_key_space cli.test_serve \
@@ -103,7 +101,7 @@ check-console: tools/console/node_modules ## Check style and types of the consol
 vendor: tools/console/node_modules ## Bundle the console's editor, CodeMirror, again. Needs Node.js and npm.
 	npm --prefix tools/console --silent run vendor
 
-test-components: .venv/.dev .venv/.protoc install-programs ## Run the slow tests in memory, and the gate's tests with etcd, PostgreSQL, MariaDB, Chromium, S3, Consul, the proxies and Helm.
+test-components: .venv/.dev .venv/.protoc install-programs ## Run the gate's tests with etcd, PostgreSQL, MariaDB, Chromium, S3, Consul, the proxies and Helm.
 	$(TIER) $(COMPONENT_TESTS)
 
 test-all: ## Run all checks and tests except test-long, test-install, test-kubernetes and test-applications, in about 35 minutes.

@@ -1,4 +1,4 @@
-"""The tests in memory that ``make test-components`` runs: those that are marked with ``@slow``."""
+"""The tests in memory that ``make test-slow`` runs: those that are marked with ``@slow``."""
 
 from twisted.trial.unittest import TestSuite
 

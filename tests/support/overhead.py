@@ -34,10 +34,14 @@ def lower_overhead() -> None:
         thresholds = gc.get_threshold()
         gc.set_threshold(_YOUNG_OBJECTS)
         is_running = True
+        attributes = set(vars(test))
         try:
             return run(test, result)
         finally:
             is_running = False
             gc.set_threshold(*thresholds)
+            # The test itself is frozen, so a failed Deferred that it refers to would never be freed and reported.
+            for name in vars(test).keys() - attributes:
+                delattr(test, name)
 
     SynchronousTestCase.run = run_on_frozen_heap

@@ -1,4 +1,4 @@
-"""Divides the tests in memory between ``make test`` and ``make test-components``.
+"""Divides the tests in memory between ``make test`` and ``make test-slow``.
 
 The mark counts only for :mod:`tests.quick` and :mod:`tests.slow`. A folder, module or class that is given to trial by
 its name runs with all its tests.
@@ -19,7 +19,7 @@ _MARK = "is_marked_as_slow"
 
 
 def slow(test: T) -> T:
-    """Move a test, or all tests of a class and its subclasses, from ``make test`` to ``make test-components``.
+    """Move a test, or all tests of a class and its subclasses, from ``make test`` to ``make test-slow``.
 
     This is for tests that need more than about a third of a second of CPU time, and cannot be made cheaper.
     """

@@ -1,4 +1,4 @@
-"""Each test in memory is run either by ``make test`` or by ``make test-components``."""
+"""Each test in memory is run either by ``make test`` or by ``make test-slow``."""
 
 import sys
 from pathlib import Path
