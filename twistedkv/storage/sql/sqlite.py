@@ -511,8 +511,8 @@ class SQLite(SeekingDialect):
             return  # The file will be created.
         except OSError as error:
             if error.errno == errno.EIO:
-                raise UnreadableError(f"{self.display_url}: {error.strerror}; {CHECK_THE_DISK}") from error
-            raise BackendError(f"{self.display_url}: {error.strerror}; {NOT_WRITABLE}") from error
+                raise UnreadableError(f"{self.display_url}: {error.strerror}", advice=CHECK_THE_DISK) from error
+            raise BackendError(f"{self.display_url}: {error.strerror}", advice=NOT_WRITABLE) from error
         if begin.strip(b"\0") and begin != MAGIC:  # A crash may have left zeros, which SQLite repairs.
             raise DamagedError(f"{self.display_url}: this file is not a database", advice=NOT_A_DATABASE)
 

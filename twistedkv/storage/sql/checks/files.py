@@ -85,7 +85,7 @@ class SQLiteFiles:
             except FileNotFoundError:
                 continue
             except OSError as error:
-                raise UnreadableError(f"{path} cannot be read: {error.strerror}; {CHECK_THE_DISK}") from error
+                raise UnreadableError(f"{path} cannot be read: {error.strerror}", advice=CHECK_THE_DISK) from error
 
     def set_aside(self, stamp: str) -> str:
         kept = f"{self._path}{_KEPT}{stamp}"
