@@ -424,8 +424,9 @@ class Applier:
         return self._result(pb.AuthenticateResponse(token=self._issue_token(request.name, token)))
 
     def _apply_auth(self, entry: InternalRaftRequest) -> ApplyResult:
-        response = self.auth.apply(getattr(entry, auth_field(entry)))
-        if entry.HasField("auth_user_delete"):  # Below the level QUOTAS, no user has a quota.
+        field = auth_field(entry)
+        response = self.auth.apply(getattr(entry, field))
+        if field == "auth_user_delete":  # Below the level QUOTAS, no user has a quota.
             self.quotas.remove_user(entry.auth_user_delete.name, self.store.record)
         return self._result(response)
 
