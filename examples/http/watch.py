@@ -33,7 +33,8 @@ with context.wrap_socket(tcp, server_hostname=url.hostname) as connection:
                 text += event.data
                 if not event.message_finished:
                     continue
-                result, text = json.loads(text)["result"], ""
+                message, text = json.loads(text), ""
+                result = message.get("result") or sys.exit(f"the watch has failed: {message}")
                 if result.get("created"):
                     print("watching", flush=True)
                 for change in result.get("events", []):

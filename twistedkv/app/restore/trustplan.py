@@ -20,8 +20,8 @@ For example, a cluster began with the CA A, and has rotated it to B. X is the fi
     A, with its key        X in the data directory  an error: move that directory away
     A, without its key     X in the data directory  X stays, and the outcome is OTHER
 
-The keys of the old members are revoked if the CA's key is known. The exception is several members that are restored
-from a single file without ``--ca``, as with etcdutl: the operator may still copy the old members' certificates.
+The old members' server and peer keys are revoked if the CA's key is known. The exception is several members that are
+restored from a single file without ``--ca``, as with etcdutl: the operator may still copy the old certificates.
 """
 
 from __future__ import annotations
