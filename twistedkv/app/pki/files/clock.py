@@ -44,7 +44,7 @@ _TOLERANCE: Final = BACKDATE
 
 # These dates are all that is known at a first start, which has no earlier reading to compare the clock with.
 _LONG_AGO: Final = datetime(2025, 1, 1, tzinfo=UTC)
-_RELEASED: Final = datetime(2026, 12, 1, tzinfo=UTC)
+_RELEASED: Final = datetime(2027, 1, 1, tzinfo=UTC)
 
 _log = Logger()
 
