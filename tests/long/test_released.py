@@ -24,6 +24,7 @@ from tests.support.released.program import (
     EarlierTkv,
     FifthReleaseProcess,
     FourthReleaseProcess,
+    SeventhReleaseProcess,
     SixthReleaseProcess,
     ThirdReleaseProcess,
 )
@@ -296,12 +297,9 @@ class SixthReleaseTests(FifthReleaseTests):
         check = {"HTTP": f"http://{HOST}:{free_ports(1)[0]}/health", "Interval": "1h", "Header": {"X-Probe": ["1"]}}
         web = {"Name": "web", "Port": 80, "Tags": ["a"], "Meta": {"b": "c"}, "Checks": [{"TTL": "1h"}, check]}
         with self.agent(EarlierTkv(self.release)) as port:
-            for target, body in (
-                ("service/register", web),
-                ("service/maintenance/web?enable=true&reason=service", None),
-                ("maintenance?enable=true&reason=node", None),
-            ):
-                self.assertEqual(request(port, f"/v1/agent/{target}", "PUT", body).status, 200, target)
+            self.put(port, "agent/service/register", web)
+            self.put(port, "agent/service/maintenance/web?enable=true&reason=service")
+            self.put(port, "agent/maintenance?enable=true&reason=node")
             expected = self.registrations(port)
         self.assertEqual([len(each) for each in expected], [1, 4])  # Each maintenance counts as a check.
         self.old.upgrade()
@@ -309,11 +307,11 @@ class SixthReleaseTests(FifthReleaseTests):
             self.assertEqual(self.registrations(port), expected)
 
     @contextmanager
-    def agent(self, program: Program) -> Iterator[int]:
+    def agent(self, program: Program, *options: str) -> Iterator[int]:
         """Run an agent that accepts registrations, and provide its port."""
         (port,) = free_ports(1)
         arguments = [f"--endpoints={self.old.endpoint}", *files_in(self.admin_files), "service", "serve"]
-        arguments += [f"--http={HOST}:{port}", "--consul-register", f"--advertise-address={HOST}"]
+        arguments += [f"--http={HOST}:{port}", "--consul-register", f"--advertise-address={HOST}", *options]
         with open(os.devnull, "rb") as stdin, self.path("agent.log").open("ab") as log:
             streams = [each.fileno() for each in (stdin, log, log)]
             running = program.start(arguments, self.environment(), self.home, streams)
@@ -324,6 +322,12 @@ class SixthReleaseTests(FifthReleaseTests):
             running.send_signal(SIGKILL)
             running.wait()
 
+    def put(self, port: int, target: str, body: object = None) -> Any:
+        """Send a PUT to an agent, which must succeed, and return the response's JSON if it has a body."""
+        response = request(port, f"/v1/{target}", "PUT", body)
+        self.assertEqual(response.status, 200, (target, response.body))
+        return response.json if response.body else None
+
     def registrations(self, port: int) -> tuple[Any, dict[str, tuple[str, str]]]:
         """The services of an agent, and the type and notes of each of their checks."""
         services, checks = (request(port, f"/v1/agent/{each}").json for each in ("services", "checks"))
@@ -331,4 +335,70 @@ class SixthReleaseTests(FifthReleaseTests):
 
 
 class EncryptedSixthReleaseTests(SixthReleaseTests):
+    is_encrypted = True
+
+
+class SeventhReleaseTests(SixthReleaseTests):
+    """The release's agents also store their nodes, the status of TTL checks, and flags, sessions and locks."""
+
+    release = SeventhReleaseProcess.release
+
+    def test_keeps_the_node_of_a_dead_earlier_agent_until_it_returns(self) -> None:
+        """Two instances share an address, have texts with line breaks, and keep the status of their TTL checks."""
+        web = {"Name": "web", "Port": 80, "Tags": ["a\nb"], "Meta": {"c": "d\ne"}, "Check": {"TTL": "1h"}}
+
+        def instances(port: int) -> dict[str, object]:
+            return {
+                each["Service"]["ID"]: (
+                    each["Node"]["Node"],
+                    each["Service"]["Tags"],
+                    each["Service"]["Meta"],
+                    [check["Status"] for check in each["Checks"]],
+                )
+                for each in request(port, "/v1/health/service/web").json
+            }
+
+        def expect(port: int, node_status: str) -> None:
+            expected = {
+                name: ("n1", web["Tags"], web["Meta"], [node_status, status])
+                for name, status in (("one", "passing"), ("two", "warning"))
+            }
+            until(f"the node is {node_status}", lambda: instances(port) == expected, HANG_S)
+
+        with self.agent(EarlierTkv(self.release), "--node=n1") as port:
+            for name, update in (("one", "pass"), ("two", "warn")):
+                self.put(port, "agent/service/register", {**web, "ID": name})
+                self.put(port, f"agent/check/{update}/service:{name}")
+            expect(port, "passing")
+        self.old.upgrade()
+        with self.agent(TWISTEDKVCTL, "--node=n2") as port:
+            expect(port, "critical")
+            self.assertEqual([each["Node"] for each in request(port, "/v1/catalog/nodes").json], ["n1", "n2"])
+            with self.agent(TWISTEDKVCTL, "--node=n1"):
+                expect(port, "passing")
+
+    def test_keeps_the_flags_sessions_and_locks_of_an_earlier_agent(self) -> None:
+        """The earlier holder still excludes others, and the end of its session starts its lock delay."""
+        session = {"Name": "holder", "TTL": "1h", "Checks": [], "LockDelay": "60s"}
+        with self.agent(EarlierTkv(self.release), "--consul-kv=app/") as port:
+            holder = self.put(port, "session/create", session)["ID"]
+            self.assertTrue(self.put(port, "kv/app/plain?flags=7", b"1"))
+            self.assertTrue(self.put(port, f"kv/app/lock?flags=8&acquire={holder}", b"2"))
+            stored = [request(port, f"/v1/{each}").json for each in ("kv/app/?recurse", "session/list")]
+        self.assertEqual([(each["Flags"], each.get("Session")) for each in stored[0]], [(8, holder), (7, None)])
+        self.old.upgrade()
+        with self.agent(TWISTEDKVCTL, "--consul-kv=app/") as port:
+            self.assertEqual(
+                [request(port, f"/v1/{each}").json for each in ("kv/app/?recurse", "session/list")], stored
+            )
+            other = self.put(port, "session/create", session)["ID"]
+            self.assertFalse(self.put(port, f"kv/app/lock?acquire={other}"))
+            self.put(port, f"session/renew/{holder}")
+            self.put(port, f"session/destroy/{holder}")
+            until("the lock is released", lambda: "Session" not in request(port, "/v1/kv/app/lock").json[0], HANG_S)
+            self.assertFalse(self.put(port, f"kv/app/lock?acquire={other}"))
+            self.assertTrue(self.put(port, f"kv/app/plain?acquire={other}"))
+
+
+class EncryptedSeventhReleaseTests(SeventhReleaseTests):
     is_encrypted = True

@@ -11,6 +11,7 @@ from tests.support.released.program import (
     FifthReleaseProcess,
     FourthReleaseProcess,
     SecondReleaseProcess,
+    SeventhReleaseProcess,
     SixthReleaseProcess,
     ThirdReleaseProcess,
 )
@@ -95,3 +96,7 @@ class FifthReleaseUpgradeTests(UpgradeTests):
 
 class SixthReleaseUpgradeTests(UpgradeTests):
     earlier = SixthReleaseProcess
+
+
+class SeventhReleaseUpgradeTests(UpgradeTests):
+    earlier = SeventhReleaseProcess

@@ -27,6 +27,7 @@ COMMITS: Final = {
     "0.15.0": "ac89e85f",
     "1.0.0": "4d4a38c1",
     "1.1.0": "ae6109bc",
+    "1.2.0": "507da55c",
 }
 _INSTALL_TIMEOUT_S: Final = 900
 
@@ -88,6 +89,12 @@ class SixthReleaseProcess(EarlierProcess):
     """A member that runs 1.1.0 until :meth:`upgrade`. Its database also has the position of the last compaction."""
 
     release = "1.1.0"
+
+
+class SeventhReleaseProcess(EarlierProcess):
+    """A member that runs 1.2.0 until :meth:`upgrade`. Its agents also store nodes, flags, sessions and locks."""
+
+    release = "1.2.0"
 
 
 @dataclass(frozen=True, slots=True)
