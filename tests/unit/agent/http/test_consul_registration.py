@@ -10,12 +10,13 @@ from twisted.python.failure import Failure
 from tests.support.discovery.memoryagent import NODE
 from tests.support.discovery.registeringagent import PASSING, TTL, WEB, RegistrationCase
 from tests.support.selection import slow
-from twistedkv.agent.http.consul import pending, registry
+from twistedkv.agent.http.consul import nodekeys, pending, registry
 from twistedkv.agent.http.consul.nodekeys import LEASE_TTL_S
 from twistedkv.agent.http.consul.registry import AgentRegistry
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES
 from twistedkv.client.concurrency.lease import keep_alive
-from twistedkv.pb.methods import TXN
+from twistedkv.pb.methods import PUT, TXN
+from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.protocols.rpc import ServerMethod
 
 STORED = "consul/agents/n1/services/"
@@ -327,6 +328,16 @@ class RestartTests(RegistrationCase):
         self.running.append(self.run_now(self.registry.__aenter__()))
         self.cluster.advance(1)
         self.assertEqual((self.received(waiting).status, self.ids()), (200, ["a"]))
+
+    def test_maintenance_of_the_address_is_shown_before_the_instance_is_registered_again(self):
+        """``tkv service disable`` and release 1.1 write such a key."""
+        self.register()
+        self.call(PUT, PutRequest(key=b"service-status/web/10.0.0.9:80/maintenance", value=b"disk"))
+        self.stop()
+        self.cluster.advance(2 * LEASE_TTL_S)
+        self.patch(nodekeys.NodeRegistrations, "publish", lambda *arguments: None)  # as if the write took long
+        self.start()
+        self.assertEqual(self.statuses(), {"_service_maintenance:a": "critical"})
 
     def test_keys_of_the_earlier_process_are_corrected_at_once(self):
         self.register(Check=TTL)

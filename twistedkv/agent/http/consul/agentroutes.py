@@ -181,9 +181,9 @@ class AgentRoutes:
         definition = service.definition
         record = ServiceRecord(definition.instance, definition.details)
         checks = [record.check(each.result.name, each.result) for each in service.checks]
-        status = self._registry.status(definition.instance)
-        if status is not None and status.maintenance is not None:
-            checks.append(record.maintenance_check(status.maintenance.reason))
+        maintenance = self._registry.maintenance(definition.instance)
+        if maintenance is not None:
+            checks.append(record.maintenance_check(maintenance.reason))
         return checks
 
     def _node_checks(self) -> list[Fields]:

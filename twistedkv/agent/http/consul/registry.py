@@ -37,7 +37,7 @@ from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.nodes import AGENTS, forget_node
 from twistedkv.client.discovery.registration import RegistrationSpec
-from twistedkv.client.discovery.statuses import State, Status, maintenance_keys, report_key
+from twistedkv.client.discovery.statuses import Maintenance, State, Status, maintenance_keys, report_key
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
@@ -114,6 +114,11 @@ class AgentRegistry(PersistentTask):
     def status(self, instance: Instance) -> Status | None:
         """What the catalog has for an instance."""
         return self._catalog.status(instance.identity)
+
+    def maintenance(self, instance: Instance) -> Maintenance | None:
+        """The maintenance of an instance. Until the instance is registered, the catalog has it under the address."""
+        status = self.status(instance) or self._catalog.status(instance.identity.without_node)
+        return None if status is None else status.maintenance
 
     async def register(self, definition: ServiceDefinition, *, replaces_checks: bool) -> None:
         """Add or change a service."""
