@@ -360,6 +360,7 @@ class AddressTests(_Case):
         admin = (f"--endpoints=https://{self.first.address}", *_flags(self.first.pki))
         printed = self.attempt(*admin, "member", "replace", "c", "--timeout=0s").stderr.decode()
         self.assertNotIn("ETCD_", printed)
+        self.assertIn("--join tkv1", printed)
         (token,) = [word for word in printed.split() if word.startswith("tkv1")]
         (place,) = [each for each in self.admin("member", "list").splitlines() if "unstarted" in each]
         (new := self.member("new", f"--join={token}")).start()

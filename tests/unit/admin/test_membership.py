@@ -25,7 +25,7 @@ from twistedkv.admin.servers import ClusterStatus
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
-from twistedkv.errors import MEMBER_WAITS, Code, NotForLearnerError, RPCError
+from twistedkv.errors import MEMBER_WAITS, Code, MemberNotFoundError, NotForLearnerError, RPCError
 from twistedkv.pb.rpc_pb2 import (
     Member,
     MemberAddResponse,
@@ -96,6 +96,7 @@ class FakeChannel(AbstractAsyncContextManager["FakeChannel"]):
         self.members = [Member(ID=1, name="m1", peerURLs=["http://m1:2"], clientURLs=["http://m1:1"])]
         self.status = StatusResponse(leader=1)
         self.unreachable: set[int] = set()
+        self.removed_id_until_s = 0  # Until then, a new member would get the ID of a removed one.
 
     def only(self, endpoint: Endpoint, wait_for_ready: bool = True) -> FakeChannel:
         server = copy(self)
@@ -116,6 +117,8 @@ class FakeChannel(AbstractAsyncContextManager["FakeChannel"]):
             header = ResponseHeader(member_id=asked.ID)
             return StatusResponse(header=header, leader=self.status.leader, errors=self.status.errors)
         if method is methods.MEMBER_ADD:
+            if self.reactor.seconds() < self.removed_id_until_s:
+                raise MemberNotFoundError
             members.append(Member(ID=2, peerURLs=request.peerURLs, isLearner=True))
             return MemberAddResponse(member=members[1], members=members)
         if method is methods.MEMBER_PROMOTE:
@@ -164,6 +167,14 @@ class ReplaceTests(SynchronousTestCase):
         channel.reactor.advance(1)
         self.assertEqual(self.successResultOf(replacing).removed.ID, 1)
         self.assertEqual([each.ID for each in self.members], [2])
+
+    def test_adds_again_if_the_new_id_was_that_of_a_removed_member(self) -> None:
+        self.channel.removed_id_until_s = 1
+        replacing = self.replace()
+        self.assertEqual(self.added, [])
+        self.channel.reactor.pump([1.0] * 2)
+        self.assertNoResult(replacing)
+        self.assertEqual([each.member.ID for each in self.added], [2])
 
     def test_new_member_waits_for_v2_keys(self) -> None:
         """The user is told once what to do, and again if the time runs out."""

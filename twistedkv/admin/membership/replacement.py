@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple
@@ -216,8 +215,14 @@ async def _add(
 
 async def _add_or_find(channel: Channel, new: pb.Member | None, urls: Sequence[str]) -> pb.MemberAddResponse:
     if new is None:
-        with suppress(PeerURLExistsError):  # An earlier request succeeded, but its response was lost.
+        try:
             return await add(channel, urls, is_learner=True, timeout_s=0)
+        except PeerURLExistsError:
+            pass  # An earlier request succeeded, but its response was lost.
+        except MemberNotFoundError as error:
+            # An ID is a hash of the peer URLs and the current second. If the old member was added in the same second,
+            # the new one gets the ID of a removed member, which is refused. A later attempt gets another ID.
+            raise RPCError(Code.UNAVAILABLE, error.text) from error
     listed = await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
     for member in listed.members:
         if set(member.peerURLs) & set(urls):
