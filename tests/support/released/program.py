@@ -27,7 +27,7 @@ COMMITS: Final = {
     "0.15.0": "ac89e85f",
     "1.0.0": "4d4a38c1",
     "1.1.0": "ae6109bc",
-    "1.2.0": "77c6d53d",
+    "1.2.0": "367bc753",
 }
 _INSTALL_TIMEOUT_S: Final = 900
 
