@@ -9,7 +9,9 @@ from typing import Any
 from twisted.internet.testing import StringTransport
 
 from tests.support.clientside.memorycommands import MemoryCommandCase
+from tests.support.protocols.fakes import slicer_on
 from twistedkv.agent.http.catalog import CatalogSite
+from twistedkv.agent.http.consul import resource
 from twistedkv.agent.http.consul.resource import ConsulSettings
 from twistedkv.agent.nodes import Node
 from twistedkv.client.discovery.catalog import Catalog
@@ -40,6 +42,7 @@ class AgentCase(MemoryCommandCase):
 
     def setUp(self) -> None:
         super().setUp()
+        self.patch(resource, "Slicer", slicer_on)
         self.sent: list[StringTransport] = []
         self.catalog = Catalog(self.channel(), with_nodes=True)
         self.run_now(self.catalog.__aenter__())
