@@ -92,6 +92,38 @@ class ServeCase(CommandCase):
         return client
 
 
+class NodeCase(ServeCase):
+    """Tests of several agents, each of which is a node in the catalog."""
+
+    def tell(self, port: int, target: str, body: object = None) -> None:
+        def has_answered() -> bool:
+            response = request(port, f"/v1/agent/{target}", "PUT", body)
+            self.assertIn(response.status, (200, 503), response.body)
+            return response.status == 200
+
+        until("the agent is ready", has_answered)
+
+    def entries(self, port: int, query: str = "") -> list[Any]:
+        entries: list[Any] = request(port, f"/v1/health/service/web{query}").json
+        return entries
+
+    def expect(self, port: int, expected: dict[tuple[str, str], list[str]]) -> None:
+        """Wait until an agent shows these instances by node and ID, with the IDs of the checks that do not pass."""
+
+        def found() -> object:
+            return {
+                (each["Node"]["Node"], each["Service"]["ID"]): [
+                    check["CheckID"] for check in each["Checks"] if check["Status"] != "passing"
+                ]
+                for each in self.entries(port)
+            }
+
+        try:
+            until("the agent shows the instances", lambda: found() == expected)
+        except AssertionError:
+            self.assertEqual(found(), expected)
+
+
 class ConsulCommandCase(ServeCase):
     """Tests of the program ``consul`` with an agent."""
 

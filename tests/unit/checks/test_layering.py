@@ -171,3 +171,10 @@ class TierTests(SynchronousTestCase):
             if within(name, "tests.unit", "tests.simulation") and within(other, *forbidden)
         ]
         self.assertEqual(reaching, [])
+
+    def test_only_long_tests_run_earlier_releases(self):
+        """Only ``make test-long`` installs them, because that needs the repository's history."""
+        tests = [name for name in graph("tests") if ".test_" in name and not within(name, "tests.long")]
+        users = {name for name, others in graph("tests").items() if "tests.support.released.program" in others}
+        users.remove("tests.support.released.make")  # It starts one only when it is run as a program.
+        self.assertEqual(users.intersection(reached("tests", tests)), set())
