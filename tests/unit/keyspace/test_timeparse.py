@@ -21,7 +21,7 @@ class TimeTests(SynchronousTestCase):
     def setUp(self) -> None:
         before = os.environ.get("TZ")
         self.addCleanup(self.set_zone, before)
-        self.set_zone("Europe/Berlin")
+        self.set_zone("CET-1CEST,M3.5.0,M10.5.0/3")  # The name Europe/Berlin would need the package tzdata.
 
     def set_zone(self, name: str | None) -> None:
         if name is None:
