@@ -3,11 +3,8 @@
 # All paths are relative, so that the path of the checkout may contain spaces. Stamp files in .venv record what is
 # installed, so nothing is installed again until one of the INSTALLED files changes.
 
-# Prefer the distribution's interpreter: it is built with profile-guided optimisation, which not every build is. Without
-# it the server needs a fifth more CPU.
-PYTHON ?= $(shell for python in /usr/bin/python3 python3.11 python3; do \
-	"$$python" -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && \
-	command -v "$$python" && break; done)
+# The interpreter that creates the environments. To choose one, set PYTHON, as in `make serve PYTHON=python3.14`.
+BASE_PY := sh tools/python.sh
 PY := .venv/bin/python
 PIP := $(PY) -m pip --disable-pip-version-check --quiet
 LOCKED := --constraint=constraints/dev.txt --build-constraint=constraints/dev.txt
@@ -36,7 +33,7 @@ COMPONENT_TESTS := \
 		tools.test_etcdctl v2.test_mixed) \
 	$(addprefix tests.postgresql.,test_standby test_backend test_dialect test_pooler test_released) \
 	$(addprefix tests.mysql.,test_contract test_member) \
-	tests.console.test_tree
+	tests.console.test_tree tests.install.test_make.InterpreterTests
 
 # The tests of the APIs and of a cluster's life, for `make test-production`.
 PRODUCTION_TESTS := \
@@ -105,7 +102,7 @@ test-components: .venv/.dev .venv/.protoc install-programs ## Run the gate's tes
 	$(TIER) $(COMPONENT_TESTS)
 
 test-all: ## Run all checks and tests except test-long, test-install, test-kubernetes and test-applications, in about 35 minutes.
-	@"$(PYTHON)" -m tools.ci --keep-going install-tools install-programs check check-console test test-slow coverage \
+	@$(BASE_PY) -m tools.ci --keep-going install-tools install-programs check check-console test test-slow coverage \
 		test-lowest test-system test-postgresql test-mysql test-console test-compat test-production compiled instructions \
 		bench-worst-cases
 
@@ -253,7 +250,7 @@ generate: .venv/.dev .venv/.protoc ## Regenerate the protobuf modules, docs/conf
 # linux, so auditwheel replaces it by the manylinux tag of the oldest glibc that the wheel works with.
 dist: | .venv/.pip ## Build the source archive, the plain wheel and the compiled wheel for PYTHON in dist/. Needs gcc.
 	rm -rf dist
-	"$(PYTHON)" -m venv --clear --without-pip build/dist
+	$(BASE_PY) -m venv --clear --without-pip build/dist
 	$(PIP) --python build/dist/bin/python install --constraint=constraints/dev.txt --group dist
 	$(BUILD) --sdist
 	env -u HATCH_BUILD_HOOKS_ENABLE $(BUILD) --wheel dist/*.tar.gz
@@ -265,7 +262,7 @@ endif
 
 # This target has an environment of its own, because .venv cannot be installed while the constraints are outdated.
 lock: ## Pin the newest version of each Python package in constraints/, for all supported versions of Python.
-	"$(PYTHON)" -m venv build/lock
+	$(BASE_PY) -m tools.environment build/lock
 	build/lock/bin/pip --quiet install --upgrade pip
 	build/lock/bin/pip --quiet install --group lock
 	$(COMPILE) --output-file=constraints/dev.txt --extra=dev --group=build --group=dist pyproject.toml
@@ -277,10 +274,12 @@ clean: ## Remove .venv and all build products, but not the data of `make serve`.
 	find twistedkv tests tools bench tap -name __pycache__ -prune -exec rm -rf {} +
 
 .venv/bin/python:
-	"$(PYTHON)" -m venv .venv
+	@$(BASE_PY) -m tools.environment .venv
 
-# Distributions have older versions of pip, which lack --group and --build-constraint.
+# A .venv from `uv venv`, or from a failed `python3 -m venv`, has no pip. Distributions have older versions of pip, which
+# lack --group and --build-constraint.
 .venv/.pip: constraints/dev.txt | .venv/bin/python
+	@$(PY) -m tools.environment .venv
 	@$(PIP) install --constraint=$< pip
 	@touch $@
 

@@ -17,7 +17,7 @@ def interpreters(*more: Path) -> dict[tuple[int, ...], str]:
     named = [path for minor in range(11, 40) if (path := shutil.which(f"python3.{minor}"))]
     found = {}
     for path in more or (*Path.home().glob(".pyenv/versions/*/bin/python3"), *named, sys.executable):
-        ask = "import ensurepip, sys; print(*sys.version_info[:2])"
+        ask = "import sys, venv; print(*sys.version_info[:2])"
         # -E, because trial's workers have the standard library of their own Python in PYTHONPATH.
         done = subprocess.run([path, "-E", "-c", ask], capture_output=True, text=True, check=False)
         if done.returncode == 0:  # what pyenv puts in the PATH may be nothing but a message

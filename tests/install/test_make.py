@@ -1,0 +1,150 @@
+"""``make`` finds a Python and gets pip on a new machine, or names the command that installs what is missing."""
+
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+
+from tests import ROOT
+from tests.support.install.installing import InstallCase
+
+# With this module, the machine's own interpreters are too old, and those of add_python() are what their variables say.
+_SITECUSTOMIZE = """
+import os, sys
+if "sys.version_info" in sys.orig_argv[-1]:
+    sys.version_info = (3, int(os.environ.get("MINOR", 9)))
+if sys.prefix == sys.base_prefix:
+    sys.modules["pip"] = None
+sys.modules.update(dict.fromkeys(os.environ.get("WITHOUT", "").split()))
+"""
+
+
+class MachineCase(InstallCase):
+    """A checkout on a machine that has only make and the programs that a test adds."""
+
+    def setUp(self):
+        super().setUp()
+        for name in ("Makefile", "pyproject.toml", "constraints", "tap", "tools"):
+            (self.directory / name).symlink_to(ROOT / name)
+        (self.directory / "bin").mkdir()
+        for name in ("make", "sh", "awk", "grep", "id", "sed", "touch", "uname"):
+            (self.directory / "bin" / name).symlink_to(shutil.which(name))
+        (self.directory / "sitecustomize.py").write_text(_SITECUSTOMIZE)
+        usual = {name: text for name, text in os.environ.items() if not name.startswith(("PYTHON", "MAKE"))}
+        paths = {"PATH": "bin", "PYENV_ROOT": "pyenv", "UV_PYTHON_INSTALL_DIR": "uv", "PYTHONPATH": "."}
+        self.variables = usual | {name: str(self.directory / path) for name, path in paths.items()}
+
+    def add_program(self, name, script=""):
+        path = self.directory / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(f"#!/bin/sh\n{script}\n")
+        path.chmod(0o755)
+        return str(path)
+
+    def add_python(self, name, minor=11, without=""):
+        variables = f'NAME="$0" MINOR={minor} WITHOUT={without}'
+        return self.add_program(name, f'{variables} exec {shlex.quote(sys.executable)} "$@"')
+
+    def call(self, *command, status=0):
+        done = subprocess.run(
+            command, cwd=self.directory, env=self.variables, capture_output=True, text=True, timeout=300, check=False
+        )
+        self.assertEqual(done.returncode, status, done.stdout + done.stderr)
+        return done.stderr if status else done.stdout.strip()
+
+
+class InterpreterTests(MachineCase):
+    """These tests download nothing, and are part of the CI gate."""
+
+    def chosen(self):
+        return self.call("sh", "tools/python.sh", "-c", "import os; print(os.environ['NAME'])")
+
+    def refusal(self, *variables):
+        message = self.call("make", "serve", *variables, status=2)
+        self.assertFalse((self.directory / ".venv").exists())
+        return message
+
+    def test_finds_any_supported_python(self):
+        self.add_python("bin/python3", minor=10)
+        self.add_program("bin/uv", 'echo "$UV_PYTHON_INSTALL_DIR"')
+        names = {f"bin/python3.{minor}": minor for minor in range(11, 15)}
+        names |= {"bin/python": 11, "pyenv/versions/3.12.1/bin/python3": 12, "uv/cpython-3.13.0/bin/python3": 13}
+        for name, minor in names.items():
+            path = self.add_python(name, minor)
+            self.assertEqual(self.chosen(), path)
+            os.remove(path)
+
+    def test_prefers_ensurepip_and_then_a_tested_version(self):
+        for name, minor, without in (("python3.11", 11, "ensurepip"), ("python3", 15, ""), ("python3.14", 14, "")):
+            better = self.add_python(f"bin/{name}", minor, without)
+            self.assertEqual(self.chosen(), better)
+
+    def test_skips_an_incomplete_python(self):
+        complete = self.add_python("bin/python3.14", 14)
+        for module in ("sqlite3", "ssl", "venv"):
+            self.add_python("bin/python3", without=module)
+            self.assertEqual(self.chosen(), complete)
+
+    def test_variable_chooses_unless_it_is_empty(self):
+        usual, other = self.add_python("bin/python3"), self.add_python("opt/python")
+        for value, expected in ((other, other), ("", usual)):
+            self.variables["PYTHON"] = value
+            self.assertEqual(self.chosen(), expected)
+
+    def test_wrong_variable_is_named(self):
+        self.add_python("bin/python3")
+        for value in ("missing", self.add_python("opt/python", minor=10)):
+            self.assertIn(f"PYTHON={value}", self.refusal(f"PYTHON={value}"))
+
+    def test_command_that_installs_python(self):
+        for command in ("apk add python3", "dnf install python3.12", "apt install python3-venv", "uv python install"):
+            self.add_program(f"bin/{command.split()[0]}")
+            self.assertIn(command, self.refusal())
+
+    def test_does_not_suggest_a_package_that_is_too_old(self):
+        self.add_program("bin/apt")
+        for version, is_suggested in (("3.9.2-3", False), ("3.10.6-1~22.04", False), ("3.11.2-1+b1", True)):
+            self.add_program("bin/apt-cache", f"echo 'Version: {version}'")
+            self.assertEqual("python3-venv" in self.refusal(), is_suggested, version)
+
+    def test_command_that_installs_ensurepip(self):
+        """It is shown if there is neither uv nor pip, and also if they fail."""
+        self.add_python("bin/python3", without="ensurepip")
+        command = f"apt install python3.{sys.version_info.minor}-venv"
+        self.assertIn(command, self.refusal())
+        for name in ("uv", "pip3"):
+            self.add_program(f"bin/{name}", '[ "$1" = --version ]')
+        self.assertIn(command, self.refusal())
+
+    def test_failure_keeps_an_existing_environment(self):
+        self.run_in(sys.executable, "-m", "venv", "--without-pip", ".venv")
+        self.variables["WITHOUT"] = "ensurepip"
+        self.assertIn("apt install", self.call("make", "serve", status=2))
+        self.assertTrue((self.directory / ".venv/bin/python").exists())
+
+    def test_help_needs_no_python(self):
+        self.assertIn("make serve", self.call("make"))
+
+
+class PipTests(MachineCase):
+    def check_pinned_pip(self):
+        self.call("make", ".venv/.pip")
+        version = self.call(".venv/bin/pip", "--version").split()[1]
+        self.assertIn(f"pip=={version}", (ROOT / "constraints/dev.txt").read_text().split())
+
+    def test_with_uv(self):
+        self.make_environment(sys.executable)
+        self.pip("install", "--group=lock")
+        (self.directory / "bin/uv").symlink_to(self.directory / "venv/bin/uv")
+        self.add_python("bin/python3", without="ensurepip")
+        self.check_pinned_pip()
+
+    def test_with_the_pip_of_another_python(self):
+        self.add_program("bin/pip3", f'exec {shlex.quote(sys.executable)} -m pip "$@"')
+        self.add_python("bin/python3", without="ensurepip")
+        self.check_pinned_pip()
+
+    def test_existing_environment_gets_pip_from_ensurepip(self):
+        self.run_in(sys.executable, "-m", "venv", "--without-pip", ".venv")
+        self.check_pinned_pip()
