@@ -13,7 +13,7 @@ import os
 import re
 import stat
 import sys
-from importlib import import_module
+from importlib import import_module, reload
 from pathlib import Path
 
 _LINUX_ONLY = {
@@ -87,6 +87,9 @@ def _imitate_windows() -> None:
     subprocess._PopenSelector = import_module("selectors").SelectSelector
     kill = subprocess.signal.SIGKILL
     subprocess.Popen.kill = lambda process: process.send_signal(kill)
+    # shutil chooses its rmtree when it is imported, and the one for Unix needs O_NONBLOCK.
+    os.supports_dir_fd.clear()
+    reload(import_module("shutil"))
     _hide(_UNIX_ONLY)
     sys.modules.update(dict.fromkeys(_UNIX_MODULES))
 
