@@ -4,6 +4,7 @@
 # installed, so nothing is installed again until one of the INSTALLED files changes.
 
 # The interpreter that creates the environments. To choose one, set PYTHON, as in `make serve PYTHON=python3.14`.
+export PYTHON
 BASE_PY := sh tools/python.sh
 PY := .venv/bin/python
 PIP := $(PY) -m pip --disable-pip-version-check --quiet
@@ -262,7 +263,7 @@ endif
 
 # This target has an environment of its own, because .venv cannot be installed while the constraints are outdated.
 lock: ## Pin the newest version of each Python package in constraints/, for all supported versions of Python.
-	$(BASE_PY) -m tools.environment build/lock
+	$(BASE_PY) tools/environment.py build/lock
 	build/lock/bin/pip --quiet install --upgrade pip
 	build/lock/bin/pip --quiet install --group lock
 	$(COMPILE) --output-file=constraints/dev.txt --extra=dev --group=build --group=dist pyproject.toml
@@ -274,12 +275,12 @@ clean: ## Remove .venv and all build products, but not the data of `make serve`.
 	find twistedkv tests tools bench tap -name __pycache__ -prune -exec rm -rf {} +
 
 .venv/bin/python:
-	@$(BASE_PY) -m tools.environment .venv
+	@$(BASE_PY) tools/environment.py .venv
 
 # A .venv from `uv venv`, or from a failed `python3 -m venv`, has no pip. Distributions have older versions of pip, which
 # lack --group and --build-constraint.
 .venv/.pip: constraints/dev.txt | .venv/bin/python
-	@$(PY) -m tools.environment .venv
+	@$(PY) tools/environment.py .venv
 	@$(PIP) install --constraint=$< pip
 	@touch $@
 

@@ -40,7 +40,7 @@ install_command() {
         grep -qs ubuntu /etc/os-release &&
             echo "${sudo}add-apt-repository ppa:deadsnakes/ppa && ${sudo}apt install python3.11-venv"
     elif is_installed apt; then
-        echo "${sudo}apt install python3-venv"
+        echo "${sudo}apt update && ${sudo}apt install python3-venv"
     elif is_installed dnf; then
         echo "${sudo}dnf install python3.12"
     elif is_installed apk; then

@@ -28,11 +28,11 @@ class MachineCase(InstallCase):
         for name in ("Makefile", "pyproject.toml", "constraints", "tap", "tools"):
             (self.directory / name).symlink_to(ROOT / name)
         (self.directory / "bin").mkdir()
-        for name in ("make", "sh", "awk", "grep", "id", "sed", "touch", "uname"):
+        for name in ("make", "sh", "awk", "env", "grep", "id", "sed", "touch", "uname"):
             (self.directory / "bin" / name).symlink_to(shutil.which(name))
-        (self.directory / "sitecustomize.py").write_text(_SITECUSTOMIZE)
+        (self.directory / "bin/sitecustomize.py").write_text(_SITECUSTOMIZE)
         usual = {name: text for name, text in os.environ.items() if not name.startswith(("PYTHON", "MAKE"))}
-        paths = {"PATH": "bin", "PYENV_ROOT": "pyenv", "UV_PYTHON_INSTALL_DIR": "uv", "PYTHONPATH": "."}
+        paths = {"PATH": "bin", "PYENV_ROOT": "pyenv", "UV_PYTHON_INSTALL_DIR": "uv", "PYTHONPATH": "bin"}
         self.variables = usual | {name: str(self.directory / path) for name, path in paths.items()}
 
     def add_program(self, name, script=""):
@@ -123,14 +123,26 @@ class InterpreterTests(MachineCase):
         self.assertIn("apt install", self.call("make", "serve", status=2))
         self.assertTrue((self.directory / ".venv/bin/python").exists())
 
+    def test_environment_whose_python_was_removed(self):
+        self.add_python("bin/python3")
+        (self.directory / ".venv/bin").mkdir(parents=True)
+        (self.directory / ".venv/bin/python").symlink_to("removed")
+        message = self.call("make", "serve", status=2)
+        self.assertIn("make clean", message)
+        self.assertNotIn("apt install", message)
+
+    def test_variable_of_an_including_makefile(self):
+        (self.directory / "GNUmakefile").write_text("PYTHON := missing\ninclude Makefile\n")
+        self.assertIn("PYTHON=missing", self.refusal())
+
     def test_help_needs_no_python(self):
         self.assertIn("make serve", self.call("make"))
 
 
 class PipTests(MachineCase):
     def check_pinned_pip(self):
-        self.call("make", ".venv/.pip")
-        version = self.call(".venv/bin/pip", "--version").split()[1]
+        self.call("make", ".venv/.pip", "PYTHONSAFEPATH=1", "PIP_REQUIRE_VIRTUALENV=1")
+        version = self.call("sh", "-c", ". .venv/bin/activate && pip --version").split()[1]
         self.assertIn(f"pip=={version}", (ROOT / "constraints/dev.txt").read_text().split())
 
     def test_with_uv(self):
@@ -145,6 +157,7 @@ class PipTests(MachineCase):
         self.add_python("bin/python3", without="ensurepip")
         self.check_pinned_pip()
 
-    def test_existing_environment_gets_pip_from_ensurepip(self):
+    def test_completes_what_a_failed_venv_command_has_left(self):
         self.run_in(sys.executable, "-m", "venv", "--without-pip", ".venv")
+        (self.directory / ".venv/bin/activate").unlink()
         self.check_pinned_pip()
