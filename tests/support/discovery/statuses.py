@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from datetime import UTC, datetime
+
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import (
     CheckResult,
@@ -12,11 +15,15 @@ from twistedkv.client.discovery.statuses import (
 )
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 
+# An instance without a time is encoded with the current second, so registering it again would sometimes change it.
+_SINCE = datetime(2026, 1, 1, tzinfo=UTC)
+
 
 def registered(
     instance: Instance, *checks: CheckResult, maintenance: str | None = None, is_leaving: bool = False
 ) -> TxnRequest:
     """The transaction that leaves the keys as a registration with these results does."""
+    instance = replace(instance, since=instance.since or _SINCE)
     is_usable = all(each.is_passing for each in checks) and maintenance is None and not is_leaving
     disabled = None if maintenance is None else Maintenance(instance.service, instance.address, maintenance).encoded()
     return _setting(
