@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess
@@ -134,7 +135,7 @@ class KeySpaceScenarios:
         (self.server,) = self.start(self.kind, plaintext=True)
         lease = self.tkv("lease", "grant", "600").split()[1]
         self.tkv("put", "a", "1", f"--lease={lease}")
-        revoke = f"{sys.executable} -m twistedkv.cli lease revoke {lease}"
+        revoke = f"{shlex.quote(sys.executable)} -m twistedkv.cli lease revoke {lease}"
         self.assertIn("never expire", self.edit(f"echo 2 > $1; {revoke}", "a", status=1))
         self.assertEqual(self.tkv("get", "a"), "")
 

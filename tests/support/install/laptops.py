@@ -81,6 +81,7 @@ def _imitate_windows() -> None:
         add_reader(loop, descriptor, *arguments)
 
     asyncio.SelectorEventLoop.add_reader = add_socket
+    asyncio.new_event_loop().close()  # Python 3.14 chooses the kind of loop by sys.platform at the first call.
     asyncio.ProactorEventLoop = import_module("asyncio.proactor_events").BaseProactorEventLoop
     pair, unix = socket.socketpair, socket.AF_UNIX
     socket.socketpair = lambda: pair(unix)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import pty
+import shlex
 import signal
 import subprocess
 import sys
@@ -82,7 +83,7 @@ class KeySpaceTests(KeySpaceScenarios, CommandCase):
         """edit does not overwrite a concurrent change, and keeps the edited text in a file."""
         (self.server,) = self.start(TwistedkvProcess, plaintext=True)
         self.put_all({"a": "old"})
-        put = f"{sys.executable} -m twistedkv.cli put a theirs"
+        put = f"{shlex.quote(sys.executable)} -m twistedkv.cli put a theirs"
         said = self.edit(f"{put}; echo ours > $1", "a", status=1)
         self.assertIn("    - old\n    + theirs\n", said)
         self.assertEqual(self.tkv("get", "a"), "a\ntheirs\n")

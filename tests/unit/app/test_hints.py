@@ -51,10 +51,11 @@ class ConnectionLinesTests(SynchronousTestCase):
         self.patch(os, "environ", {"PATH": "/nonexistent"})
         config = load_config({"data-dir": self.mktemp()}, {})
         short, _, full, _, _ = connection_lines(config).splitlines()
-        self.assertEqual(short, f"{directory}/tkv put greeting hello")
-        self.assertIn(f"{directory}/tkv --endpoints=https://127.0.0.1:2379 --cacert=", full)
+        tkv = shlex.quote(str(directory / "tkv"))
+        self.assertEqual(short, f"{tkv} put greeting hello")
+        self.assertIn(f"{tkv} --endpoints=https://127.0.0.1:2379 --cacert=", full)
         other = load_config({"data-dir": self.mktemp(), "listen-client-urls": "https://127.0.0.1:1"}, {})
-        self.assertIn("tkv --endpoints=https://127.0.0.1:1 put ", connection_lines(other))
+        self.assertIn(f"{tkv} --endpoints=https://127.0.0.1:1 put ", connection_lines(other))
 
     def test_listening_everywhere(self) -> None:
         """If a member listens on all addresses, the commands use a working one, and its certificate has all of them."""

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.discovery.localhost import resolve_localhost
 from tests.support.logs import logged_warnings
 from twistedkv.api.services.diagnosis import common_options
 from twistedkv.config.invitations import InvitationToken, JoinRecord
@@ -103,6 +104,7 @@ class JoinTests(_Case):
 
     def test_address_of_the_replaced_member_is_used_if_local(self) -> None:
         """The address of the replaced member is the default only on a machine that has this address."""
+        resolve_localhost(self)
         for former, expected in (("localhost", "localhost"), ("192.0.2.9", "127.0.0.1")):
             token = _token()
             token.invitation.address = former

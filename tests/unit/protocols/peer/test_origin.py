@@ -10,6 +10,7 @@ from twisted.internet.defer import inlineCallbacks
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
+from tests.support.discovery.localhost import resolve_localhost
 from tests.support.security.certificates import certificate
 from twistedkv.protocols.peer.origin import belongs_to_name, check_origin
 
@@ -47,6 +48,7 @@ class NameTests(TestCase):
 
     def test_names_of_this_machine(self) -> None:
         """A name matches by its addresses; an unknown or invalid name has none."""
+        resolve_localhost(self)
         self.assertTrue(belongs_to_name("127.0.0.1", ["no.such.name.invalid", "localhost"]))
         for name in ("no.such.name.invalid", "*.invalid", "x" * 300):
             self.assertFalse(belongs_to_name("127.0.0.1", [name]), name)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import socket
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from twisted.internet import reactor as trial_reactor  # noqa: TID251  the one that trial runs
 from twisted.internet.defer import Deferred, inlineCallbacks
-from twisted.names import dns
+from twisted.names import dns, hosts
 from twisted.names.client import Resolver
 from twisted.names.server import DNSServerFactory
 from twisted.trial.unittest import SynchronousTestCase, TestCase
@@ -169,6 +170,9 @@ class SystemResolverTests(SynchronousTestCase):
 
     def test_hosts_file(self) -> None:
         """A name in the hosts file needs no name server."""
+        path = Path(self.mktemp())  # A minimal system has no /etc/hosts.
+        path.write_text("127.0.0.1 localhost\n")
+        self.patch(hosts, "Resolver", partial(hosts.Resolver, bytes(path)))
         resolver = system_resolver(object(), "/nonexistent")
         answers, _, _ = self.successResultOf(resolver.lookupAddress("localhost"))
         self.assertEqual(answers[0].payload.dottedQuad(), "127.0.0.1")

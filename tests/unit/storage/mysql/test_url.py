@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -48,7 +49,7 @@ class URLTests(SynchronousTestCase):
         """Without PyMySQL, the error names the extra."""
         program = "import sys; sys.modules['pymysql'] = None\nfrom twistedkv.app.data.urls import open_backend\n"
         _, errors = run_python(f"{program}open_backend(sys.argv[1]).open()", f"mysql://unix(/{self.mktemp()})/db")
-        self.assertIn(f"{sys.executable} -m pip install 'twistedkv[mysql]'", errors.splitlines()[-1])
+        self.assertIn(f"{shlex.quote(sys.executable)} -m pip install 'twistedkv[mysql]'", errors.splitlines()[-1])
 
 
 class SettingsTests(SynchronousTestCase):
