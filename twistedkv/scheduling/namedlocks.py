@@ -7,19 +7,26 @@ from collections.abc import Callable
 from twisted.internet.defer import DeferredLock
 
 
+class _OwnedLock(DeferredLock):
+    owner: object = None
+
+
 class NamedLocks:
     """Locks that are identified by a group and a name. Callers get a lock in the order of their requests."""
 
     def __init__(self) -> None:
-        self._groups: dict[object, dict[bytes, DeferredLock]] = {}
+        self._groups: dict[object, dict[bytes, _OwnedLock]] = {}
 
-    def is_locked(self, group: object, name: bytes) -> bool:
-        return name in self._groups.get(group, ())
+    def owner(self, group: object, name: bytes) -> object:
+        """The owner of a lock, or None if it is free."""
+        lock = self._groups.get(group, {}).get(name)
+        return lock and lock.owner
 
-    async def acquire(self, group: object, name: bytes) -> Callable[[], None]:
+    async def acquire(self, group: object, name: bytes, owner: object) -> Callable[[], None]:
         """Wait for a lock, and return the function that releases it."""
         locks = self._groups.setdefault(group, {})
-        lock = await locks.setdefault(name, DeferredLock()).acquire()
+        lock = await locks.setdefault(name, _OwnedLock()).acquire()
+        lock.owner = owner
 
         def release() -> None:
             if not lock.waiting:

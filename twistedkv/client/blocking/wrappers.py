@@ -20,6 +20,7 @@ from twisted.internet.defer import Deferred, succeed
 
 from twistedkv.client.blocking.context import BlockingContext
 from twistedkv.client.client import Client
+from twistedkv.client.concurrency.callers import Caller
 from twistedkv.client.concurrency.decoded import DecodingView
 from twistedkv.client.concurrency.election import Election, NotElectedError
 from twistedkv.client.concurrency.leading import RESTART_S, Leading, log_restart
@@ -34,7 +35,6 @@ from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import KVError
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import Compare
-from twistedkv.scheduling.callers import current_caller
 from twistedkv.scheduling.durations import in_seconds
 
 T = TypeVar("T")
@@ -156,18 +156,18 @@ class BlockingLock(_Block[Lock]):
             TimeoutError: the lock was not acquired within ``timeout_s``.
             LockLostError: the lease has expired.
         """
-        return self._thread.run(partial(self._wrapped._acquire_for, current_caller(), timeout_s, blocking))
+        return self._thread.run(partial(self._wrapped._acquire_for, Caller(), timeout_s, blocking))
 
     def release(self) -> None:
         """Release the lock, which another thread may have acquired. This does nothing if the lock is not held.
 
         Raises:
-            RuntimeError: this thread's own :meth:`acquire` has failed, and another thread holds the lock.
+            RuntimeError: the caller's own :meth:`acquire` has failed, and another thread or task is the holder.
         """
-        self._thread.run(partial(self._wrapped._release_for, current_caller()))
+        self._thread.run(partial(self._wrapped._release_for, Caller()))
 
     def _acquire(self) -> None:
-        self._thread.run(partial(self._wrapped._acquire_for, current_caller(), is_block=True))
+        self._thread.run(partial(self._wrapped._acquire_for, Caller(is_block=True)))
 
 
 class BlockingElection:

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import timedelta
 from math import inf
 from typing import cast
 from weakref import WeakKeyDictionary
 
 from twisted.internet import defer
+from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.client.awaitable import AwaitableDeferred, coroutine_function, returns_deferred
+from twistedkv.client.concurrency.callers import SEQUENCE, Caller
 from twistedkv.client.concurrency.contender import Contender
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.kv.txn import GrantedLease
@@ -23,8 +25,9 @@ from twistedkv.errors import KVError, LeaseNotFoundError
 from twistedkv.pb.keys import created_at
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import Compare, RangeRequest
-from twistedkv.scheduling.callers import CallerIdentity, current_caller
 from twistedkv.scheduling.durations import in_seconds
+
+_log = Logger()
 
 
 class LockLostError(KVError):
@@ -34,43 +37,21 @@ class LockLostError(KVError):
 
 
 @dataclass
-class _Holder:
-    """The thread or task that has acquired a lock."""
+class _Acquisition:
+    """One acquisition of a lock. A holder that acquires the lock again shares it, also through another object."""
 
-    caller: CallerIdentity
-    release_local: Callable[[], None]
-    blocks: int = 0  # The depth of its `with` blocks.
-    has_loser: bool = False  # Whether another caller's `acquire` has failed meanwhile.
+    caller: Caller
+    lock: Lock
+    revision: int = 0  # It is 0 unless the lock is held.
+    blocks: set[Caller] = field(default_factory=set)
+    is_contested: bool = False  # Whether a task that a block has started has failed to acquire the lock.
+    release_local: Callable[[], None] = field(init=False)
 
-
-class _ReleaseGuard:
-    """Keeps a caller whose ``acquire`` has failed from releasing the lock, but allows a handover to other callers."""
-
-    def __init__(self) -> None:
-        # For each context whose last `acquire` has failed: its job, and the holder at that time.
-        self._failures = WeakKeyDictionary[object, tuple[object, _Holder | None]]()
-
-    def failed(self, caller: CallerIdentity, holder: _Holder | None) -> None:
-        if holder is not None:
-            if holder.caller == caller:
-                return
-            holder.has_loser = True
-        self._failures[caller.context] = caller.job, holder
-
-    def forget(self, caller: CallerIdentity) -> None:
-        self._failures.pop(caller.context, None)
-
-    def refuses(self, caller: CallerIdentity, holder: _Holder | None) -> bool:
-        if holder is None or holder.caller == caller:
-            return False
-        # With asyncio.to_thread, a loser releases in another context. A block needs no handover to be released.
-        if holder.blocks and holder.has_loser:
-            return True
-        if caller.context not in self._failures:
-            return False
-        job, holder_then = self._failures[caller.context]
-        # A holder that has acquired with run_in_executor releases in any thread of the pool, even that of a loser.
-        return job == caller.job or (holder_then is holder and holder.caller.job is None)
+    def belongs_to(self, block: Caller, lock: Lock) -> bool:
+        if block in self.blocks:
+            return self.caller.is_block or self.lock is lock
+        # The block has released the lock early, but may have acquired it again.
+        return self.caller.is_within(block) and (self.caller.context is block.context or self.caller.has_ended)
 
 
 class Lock(Contender):
@@ -79,8 +60,8 @@ class Lock(Contender):
     Clients get the lock in the order in which they requested it. Threads and tasks that share the object or its lease
     exclude each other, too. It is compatible with ``tkv lock``, ``etcdctl lock`` and the locks of etcd's clients.
 
-    The lock is not reentrant, unless you have passed a lease. Then a blocking :meth:`acquire` of the same object by its
-    holder succeeds, and the lock is held until the first :meth:`release`, or the end of the outermost block.
+    The lock is not reentrant, unless you have passed a lease. Then its holder can acquire it again, also through
+    another object, and holds it until the first :meth:`release`, or the end of the outermost block.
 
     Args:
         lease: the one with ``lease_id``, if it can tell whether it is alive.
@@ -100,8 +81,9 @@ class Lock(Contender):
         self._timeout_s = timeout_s
         # Locks of one name on one lease have the same key, so the server cannot order them. A local lock does.
         self._local_group: object = lease_id
-        self._holder: _Holder | None = None
-        self._guard = _ReleaseGuard()
+        self._last: _Acquisition | None = None
+        self._blocks: list[Caller] = []  # The open `with` blocks, oldest first.
+        self._failures = WeakKeyDictionary[object, int]()  # When each context's last `acquire` has failed, if it has.
         self._was_used = False
 
     def __repr__(self) -> str:
@@ -110,13 +92,13 @@ class Lock(Contender):
     @property
     def is_held(self) -> bool:
         """Whether this client has acquired the lock, and its lease is alive. To guard writes, use :attr:`held`."""
-        return self._holder is not None and getattr(self._lease, "is_alive", True)
+        return self._acquisition is not None and getattr(self._lease, "is_alive", True)
 
     @property
     def held(self) -> Compare:
         """A condition for :meth:`Client.txn` that fails once the lock is lost, even if this client has not noticed."""
         # A comparison with revision 0 would be true for a key that does not exist.
-        return created_at(self.key, self.revision if self._holder else -1)
+        return created_at(self.key, self.revision if self._acquisition else -1)
 
     @coroutine_function
     def acquire(self, timeout_s: float | timedelta | None = None, *, blocking: bool = True) -> AwaitableDeferred[bool]:
@@ -130,37 +112,49 @@ class Lock(Contender):
             TimeoutError: the lock was not acquired within ``timeout_s``.
             LockLostError: the lease has expired.
         """
-        return self._acquire_for(current_caller(), timeout_s, blocking)
+        return self._acquire_for(Caller(), timeout_s, blocking)
 
     @coroutine_function
     def release(self) -> AwaitableDeferred[None]:
         """Release the lock, which another thread or task may have acquired. This does nothing if it is not held.
 
         Raises:
-            RuntimeError: another thread or task holds the lock, and the caller's last :meth:`acquire` has failed.
-                During the holder's ``with`` block, any caller's failed :meth:`acquire` counts.
+            RuntimeError: the caller's own :meth:`acquire` has failed, and another thread or task is the holder.
         """
-        return self._release_for(current_caller())
+        return self._release_for(Caller())
 
     @coroutine_function
     def __aenter__(self) -> AwaitableDeferred[Lock]:
-        entering = self._acquire_for(current_caller(), is_block=True)
-        return cast(AwaitableDeferred[Lock], entering.addCallback(lambda _: self))
+        return cast(AwaitableDeferred[Lock], self._acquire_for(Caller(is_block=True)).addCallback(lambda _: self))
 
     @returns_deferred
     async def __aexit__(self, *exception: object) -> None:
-        if self._holder is not None and self._holder.blocks > 1:
-            self._holder.blocks -= 1
+        # A generator's block can end in another context. It counts as the oldest, so that no lock ends too early.
+        blocks = list(filter(Caller().is_within, self._blocks))[-1:] or self._blocks[:1]
+        held = self._acquisition
+        is_own = held and all(held.belongs_to(block, self) for block in blocks)
+        self._close(*blocks)
+        if held and (held.blocks or not is_own):
             return
         with keeping_error_of_block(exception):
-            await self._release()
+            await self._release(held)
+
+    @property
+    def _acquisition(self) -> _Acquisition | None:
+        return self._last if self._last and self._last.revision else None
+
+    @property
+    def _local_owner(self) -> _Acquisition | None:
+        """The acquisition that uses our key, through any object. It may be waiting, or deleting the key."""
+        return cast("_Acquisition | None", self._channel.local_locks.owner(self._local_group, self._prefix))
+
+    def _close(self, *blocks: Caller) -> None:
+        self._blocks = [block for block in self._blocks if block not in blocks]
+        if self._last:
+            self._last.blocks.difference_update(blocks)
 
     def _acquire_for(
-        self,
-        caller: CallerIdentity,
-        timeout_s: float | timedelta | None = None,
-        blocking: bool = True,
-        is_block: bool = False,
+        self, caller: Caller, timeout_s: float | timedelta | None = None, blocking: bool = True
     ) -> AwaitableDeferred[bool]:
         """Acquire the lock. The caller is an argument, because a coroutine that starts here has another context."""
         if isinstance(timeout_s, bool):  # The first argument of threading.Lock.acquire is `blocking`.
@@ -168,22 +162,22 @@ class Lock(Contender):
         if timeout_s is not None and not blocking:
             raise ValueError("a call with blocking=False cannot have a timeout")
         limit_s = self._timeout_s if timeout_s is None else in_seconds(timeout_s)
-        earlier, self._was_used = self._holder, True
+        self._was_used = True
 
         def record(result: bool | Failure) -> bool | Failure:
-            if result is True and self._holder is not None:
-                self._holder.blocks += is_block
-                self._guard.forget(caller)
-            else:
-                self._guard.failed(caller, self._holder)
+            if result is True:
+                self._failures.pop(caller.context, None)
+                return result
+            self._failures[caller.context] = next(SEQUENCE)
+            if (held := self._acquisition) and held.caller.context is not caller.context:
+                held.is_contested |= any(map(caller.is_within, held.blocks))
             return result
 
-        def take_back(is_acquired: bool) -> None:
-            if is_acquired and self._holder is not None:
-                self._holder.blocks -= is_block
-                if self._holder is not earlier:
-                    self._release().addErrback(lambda _: None)
-            self._guard.failed(caller, self._holder)
+        def take_back(_: object) -> None:
+            self._close(caller)
+            if (held := self._acquisition) and held.caller is caller:
+                self._release(held).addErrback(lambda _: None)
+            record(False)
 
         reply = self._take_within(caller, inf if limit_s is None else limit_s, blocking)
         reply.take_back, reply.is_condition = take_back, True
@@ -191,7 +185,7 @@ class Lock(Contender):
         return reply
 
     @returns_deferred
-    async def _take_within(self, caller: CallerIdentity, timeout_s: float, blocking: bool) -> bool:
+    async def _take_within(self, caller: Caller, timeout_s: float, blocking: bool) -> bool:
         wait = blocking and timeout_s > 0
         taking = defer.Deferred.fromCoroutine(self._take(caller, wait))
         if wait and timeout_s < inf:
@@ -203,58 +197,80 @@ class Lock(Contender):
             raise TimeoutError(f"the lock was not acquired within {timeout_s:g} s")
         return False
 
-    async def _take(self, caller: CallerIdentity, wait: bool) -> bool:
-        """Acquire the local lock, and then the one in the cluster."""
-        if self._holder is not None and self._holder.caller == caller and await self._reenter():
-            return wait  # A try takes only a free lock, because the holder may have handed it to a worker.
-        if not wait and self._is_locked_locally:
+    async def _take(self, caller: Caller, wait: bool) -> bool:
+        held = self._acquisition or self._local_owner
+        if held and held.revision and held.caller.context is caller.context and await self._can_reenter(held):
+            if not wait:  # A try takes only a free lock, because the holder may have handed it to a worker.
+                return False
+            if caller.may_be_pooled and not held.blocks:
+                self._warn("is acquired again by its thread; in a pool, two jobs may now hold it")
+        elif not await self._take_anew(held := _Acquisition(caller, self), wait):
             return False
+        self._last, self.revision = held, held.revision
+        if caller.is_block:
+            self._blocks.append(caller)
+            held.blocks.add(caller)
+        return True
+
+    async def _take_anew(self, new: _Acquisition, wait: bool) -> bool:
+        """Acquire the local lock, and then the one in the cluster."""
+        if owner := self._local_owner:
+            if not wait:
+                return False
+            if owner.revision and self._local_group == self._lease_id and not owner.blocks and owner.caller.has_ended:
+                self._warn("was acquired on this lease by a thread or task that has ended; waiting for its release")
         try:
-            release_local = await self._channel.local_locks.acquire(self._local_group, self._prefix)
+            new.release_local = await self._channel.local_locks.acquire(self._local_group, self._prefix, new)
         except LeaseNotFoundError:
             raise LockLostError from None
         try:
-            if await self._take_key(wait):
-                self._holder = _Holder(caller, release_local)
-                return True
+            new.revision = self.revision if await self._take_key(wait) else 0
         except Exception:
-            release_local()
+            new.release_local()
             raise
-        release_local()
-        return False
+        if not new.revision:
+            new.release_local()
+        return bool(new.revision)
 
-    async def _reenter(self) -> bool:
+    async def _can_reenter(self, held: _Acquisition) -> bool:
         """Return whether the holder may acquire the lock again. A lost lock is released, to be acquired anew."""
-        holder = self._holder
         found = await self._channel.unary(RANGE, RangeRequest(key=self.key))
-        if self._holder is holder and not any(pair.create_revision == self.revision for pair in found.kvs):
-            await self._release()
-        return self._holder is holder
+        self.header = found.header
+        if held.revision and not any(pair.create_revision == held.revision for pair in found.kvs):
+            await self._release(held)
+        return bool(held.revision)
 
     @returns_deferred
-    async def _release_for(self, caller: CallerIdentity) -> None:
-        is_refused = self._guard.refuses(caller, self._holder)
-        self._guard.forget(caller)
-        if is_refused:
-            raise RuntimeError("cannot release the lock after a failed acquire(): another thread or task holds it")
-        if not self._was_used and self._is_locked_locally:
-            raise RuntimeError("cannot release the lock: use the object that has acquired it")
-        await self._release()
+    async def _release_for(self, caller: Caller) -> None:
+        """DESIGN.md has the table of these cases."""
+        held = self._acquisition if self._was_used else self._local_owner
+        failure = self._failures.pop(caller.context, None)
+        if held and held.caller.context is not caller.context:
+            holder = held.caller
+            may_be_handover = holder.has_ended or holder.may_be_pooled or caller.may_be_pooled
+            has_lost = failure is not None and holder.sequence < failure
+            if held.is_contested or (has_lost and (held.blocks or caller.handles_timeout or not may_be_handover)):
+                raise RuntimeError("cannot release the lock after a failed acquire(): another thread or task holds it")
+            if held.blocks and not any(map(caller.is_within, held.blocks)):
+                self._warn("stays held until the `with` block of another thread or task ends")
+                return
+            if has_lost or (failure is not None and not holder.has_ended):
+                self._warn("is released by a thread or task whose last acquire() has failed")
+        await self._release(held)
 
     @returns_deferred
-    async def _release(self) -> None:
-        holder, self._holder = self._holder, None
-        if holder is not None:
+    async def _release(self, held: _Acquisition | None) -> None:
+        if held and held.revision:
+            held.lock.revision, self.revision, held.revision = 0, held.revision, 0
             try:
                 await self._delete_key()
             finally:
-                holder.release_local()
-        elif not self._is_locked_locally:  # An earlier release may have failed.
+                held.release_local()
+        elif not self._local_owner:  # An earlier release may have failed.
             await self._delete_key()
 
-    @property
-    def _is_locked_locally(self) -> bool:
-        return self._channel.local_locks.is_locked(self._local_group, self._prefix)
+    def _warn(self, text: str) -> None:
+        _log.warn("the lock {name!r} {text}", name=self._prefix[:-1].decode(errors="replace"), text=text)
 
     async def _take_key(self, wait: bool) -> bool:
         return await self._acquire(b"", LockLostError, wait)
@@ -272,9 +288,9 @@ class LeasedLock(Lock):
         super().__init__(channel, name, 0, Lease(channel, ttl_s), timeout_s)
         self._local_group = object()  # Only the callers that share this object would share a lease.
 
-    async def _reenter(self) -> bool:
+    async def _can_reenter(self, held: _Acquisition) -> bool:
         if not self.is_held:
-            await self._release()
+            await self._release(held)
         return False
 
     async def _take_key(self, wait: bool) -> bool:

@@ -1,9 +1,14 @@
 """The results of ``acquire``, and locks whose object or lease is shared."""
 
+import asyncio
 from concurrent.futures import ThreadPoolExecutor
-from contextvars import copy_context
+from contextvars import Context, copy_context
 from datetime import timedelta
 from math import inf
+from multiprocessing.pool import ThreadPool
+from threading import Thread
+
+from twisted.logger import LogLevel, capturedLogs
 
 from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client import Client, LockLostError
@@ -33,6 +38,22 @@ class LockCase(MemoryClusterCase):
 
     def holds(self, lock):
         return bool(self.run_now(self.kv.txn([lock.held])))
+
+    def warned(self, call, *arguments):
+        """Make a call that must log one warning."""
+        with capturedLogs() as events:
+            result = self.begin(call(*arguments))
+        self.assertEqual([event["name"] for event in events if event["log_level"] == LogLevel.warn], ["job"])
+        return result
+
+    def in_task(self, call):
+        """Make a call in an asyncio task, which then ends."""
+
+        async def task():
+            return self.run_now(call())
+
+        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+            return runner.run(task())
 
     def keys(self):
         return [pair.key for pair in self.run_now(self.kv.get_prefix(""))]
@@ -95,30 +116,61 @@ class SharedObjectTests(LockCase):
             self.acquired(lock)
             task = copy_context()
             self.assertFalse(self.run_now(task.run(lock.acquire, False)))
-            self.run_now(lock.release())
-            self.acquired(lock)
             self.failureResultOf(self.begin(task.run(lock.release)), RuntimeError)
             self.assertTrue(self.holds(lock))
             self.run_now(copy_context().run(lock.release))
             self.assertEqual(self.keys(), [])
 
-    def test_jobs_of_a_pool(self):
-        """A job's failure counts against its thread only during one acquisition from outside the pool."""
-        lock, pool = self.kv.lock("job"), self.enterContext(ThreadPoolExecutor(1))
+    def test_failed_thread_cannot_release(self):
+        lock, results = self.acquired(self.kv.lock("job")), []
+        thread = Thread(target=lambda: results.extend([lock.acquire(False), lock.release()]))
+        thread.start()
+        thread.join()
+        self.failureResultOf(results[1], RuntimeError)
+        self.assertTrue(self.holds(lock))
 
-        def job(*call):
-            return self.begin(pool.submit(*call).result())
-
-        self.acquired(lock)
-        job(lock.acquire, False)
-        self.failureResultOf(job(lock.release), RuntimeError)
-        job(lock.acquire, False)
+    def test_failed_task_cannot_release_the_next_in_the_queue(self):
+        lock, task = self.acquired(self.kv.lock("job")), Context()
+        self.begin(Context().run(lock.acquire))
+        self.run_now(task.run(lock.acquire, False))
         self.run_now(lock.release())
-        self.acquired(lock)
-        self.successResultOf(job(lock.release))
-        self.assertEqual([self.successResultOf(job(lock.acquire, False)) for _ in range(2)], [True, False])
-        self.successResultOf(job(lock.release))
+        self.failureResultOf(task.run(lock.release), RuntimeError)
+        self.assertTrue(self.holds(lock))
+
+    def test_release_after_a_retry_in_another_context(self):
+        for lock in self.both_kinds():
+            for run in self.in_task, lambda call: self.run_now(Context().run(call)):
+                holder = self.acquired(self.kv.lock("job"))
+                self.assertFalse(self.run_now(lock.acquire(False)))
+                self.run_now(holder.release())
+                run(lock.acquire)
+                self.run_now(lock.release())
+                self.assertEqual(self.keys(), [])
+
+    def test_lock_of_a_task_that_has_ended(self):
+        lock = self.kv.lock("job")
+        self.in_task(lock.acquire)
+        self.assertFalse(self.run_now(lock.acquire(False)))
+        self.successResultOf(self.warned(lock.release))
         self.assertEqual(self.keys(), [])
+
+    def test_jobs_of_a_pool(self):
+        """The holder's release can run in the thread in which another job has failed."""
+        executor, pool = self.enterContext(ThreadPoolExecutor(1)), self.enterContext(ThreadPool(1))
+        lock = self.kv.lock("job")
+
+        def release_in_finally():
+            try:
+                self.failureResultOf(lock.acquire(0)).raiseException()
+            except TimeoutError:
+                return lock.release()
+
+        for job in pool.apply, lambda call: executor.submit(call).result():
+            self.acquired(lock)
+            self.failureResultOf(job(release_in_finally), RuntimeError)
+            self.assertFalse(self.run_now(job(lambda: lock.acquire(False))))
+            self.successResultOf(self.warned(job, lock.release))
+            self.assertEqual(self.keys(), [])
 
     def test_loser_releases_in_another_context_during_a_block(self):
         lock = self.run_now(self.kv.lock("job").__aenter__())
@@ -141,13 +193,72 @@ class SharedObjectTests(LockCase):
             self.run_now(lock.release())
 
 
+class BlockTests(LockCase):
+    """A new context stands for an unrelated thread or task."""
+
+    def test_next_holder_keeps_the_lock(self):
+        for lock in self.both_kinds():
+            for begin, end in (lock.__aenter__, lock.__aexit__), (lock.acquire, lock.release):
+                for new_context in Context, copy_context:
+                    self.run_now(lock.__aenter__())
+                    self.begin((other := new_context()).run(begin))
+                    self.run_now(lock.release())
+                    self.run_now(lock.__aexit__())
+                    self.assertTrue(self.holds(lock))
+                    self.run_now(other.run(end))
+                    self.assertEqual(self.keys(), [])
+
+    def test_only_tasks_of_the_block_can_release(self):
+        for lock in self.both_kinds():
+            earlier = copy_context()
+            self.run_now(lock.__aenter__())
+            self.run_now(Context().run(lock.acquire, False))
+            self.successResultOf(self.warned(earlier.run, lock.release))
+            self.assertTrue(self.holds(lock))
+            self.in_task(lock.release)
+            self.assertEqual(self.keys(), [])
+
+    def test_block_releases_what_it_has_acquired_again(self):
+        for lock in self.both_kinds():
+            for run in self.in_task, lambda call: self.run_now(call()):
+                self.run_now(lock.__aenter__())
+                self.run_now(lock.release())
+                run(lock.acquire)
+                self.run_now(lock.__aexit__())
+                self.assertEqual(self.keys(), [])
+
+    def test_blocks_end_in_other_contexts(self):
+        """Frameworks run the two halves of a generator as different jobs."""
+        for lock in self.both_kinds():
+            self.run_now((first := Context()).run(lock.__aenter__))
+            self.run_now(first.run(lock.release))
+            self.run_now(Context().run(lock.__aenter__))
+            for is_held in True, False:
+                self.run_now(Context().run(lock.__aexit__))
+                self.assertEqual(self.holds(lock), is_held)
+
+    def test_exit_without_entry(self):
+        """This is what ``ExitStack.push`` does."""
+        for lock in self.both_kinds():
+            self.run_now(self.acquired(lock).__aexit__())
+            self.assertEqual(self.keys(), [])
+
+    def test_blocks_of_two_objects_end_in_any_order(self):
+        for step in 1, -1:
+            locks = [self.run_now(self.kv.lock("job", self.lease).__aenter__()) for _ in range(2)]
+            for lock in locks[::step]:
+                self.assertTrue(self.holds(lock))
+                self.run_now(lock.__aexit__())
+            self.assertEqual(self.keys(), [])
+
+
 class SharedLeaseTests(LockCase):
     def setUp(self):
         super().setUp()
         self.holder, self.other = self.acquired(self.kv.lock("job", self.lease)), self.kv.lock("job", self.lease)
 
     def test_one_after_the_other(self):
-        revision, waiting = self.holder.revision, self.begin(self.other.acquire())
+        revision, waiting = self.holder.revision, self.begin(Context().run(self.other.acquire))
         self.acquired(self.holder)
         self.assertNoResult(waiting)
         self.run_now(self.holder.release())
@@ -162,15 +273,14 @@ class SharedLeaseTests(LockCase):
         self.acquired(self.kv.lock("other", self.lease))
 
     def test_loser_does_not_delete_the_key(self):
-        self.failureResultOf(self.begin(self.other.release()), RuntimeError)
-        waiting = self.begin(self.other.acquire(1))
+        waiting = self.begin(Context().run(self.other.acquire, 1))
         self.cluster.advance(2)
         self.failureResultOf(waiting, TimeoutError)
         self.run_now(self.other.release())
         self.assertEqual((self.holds(self.holder), self.holds(self.other)), (True, False))
 
     def test_end_of_the_lease_ends_the_wait(self):
-        waiting = self.begin(self.other.acquire())
+        waiting = self.begin(Context().run(self.other.acquire))
         self.run_now(self.lease.revoke())
         self.failureResultOf(waiting, LockLostError)
         for lock in self.other, self.holder:
@@ -186,3 +296,35 @@ class SharedLeaseTests(LockCase):
     def test_holder_creates_a_deleted_key_again(self):
         self.run_now(self.kv.delete(self.holder.key))
         self.assertTrue(self.holds(self.acquired(self.holder)))
+
+    def test_holder_acquires_through_a_new_object(self):
+        self.assertTrue(self.holds(self.acquired(self.other)))
+        self.assertEqual(self.other.revision, self.holder.revision)
+        self.run_now(self.other.release())
+        self.assertEqual((self.keys(), self.holder.is_held, self.holder.revision), ([], False, 0))
+
+    def test_new_object_creates_a_deleted_key_again(self):
+        self.run_now(self.kv.delete(self.holder.key))
+        self.assertTrue(self.holds(self.acquired(self.other)))
+
+    def test_new_object_releases(self):
+        self.run_now(self.other.release())
+        self.assertEqual((self.keys(), self.holder.is_held), ([], False))
+
+    def test_block_of_a_new_object_leaves_the_lock_held(self):
+        self.run_now(self.run_now(self.other.__aenter__()).__aexit__())
+        self.assertTrue(self.holds(self.holder))
+
+    def test_wait_for_a_task_that_has_ended_is_logged(self):
+        self.run_now(self.holder.release())
+        self.in_task(self.holder.acquire)
+        waiting = self.warned(self.other.acquire)
+        self.assertNoResult(waiting)
+        self.run_now(self.holder.release())
+        self.successResultOf(waiting)
+
+    def test_second_job_of_a_thread_is_logged(self):
+        self.run_now(self.holder.release())
+        pool = self.enterContext(ThreadPool(1))
+        self.run_now(pool.apply(self.holder.acquire))
+        self.assertTrue(self.successResultOf(self.warned(pool.apply, self.other.acquire)))
