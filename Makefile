@@ -29,7 +29,7 @@ COMPONENT_TESTS := \
 		api.test_http_nginx api.test_tenants cli.test_consul cli.test_consul_keys cli.test_consul_locks \
 		cli.test_consul_nodes cli.test_consul_registration cli.test_haproxy cli.test_key_space cli.test_serve \
 		client.test_servers.PreloadedGeventGunicornTests client.test_interruptions.InterruptionTests.test_exception_at_every_step \
-		monitoring.test_alerts process.test_lifecycle process.test_released process.test_chart.RenderingTests) \
+		client.test_threads.ThreadTests monitoring.test_alerts process.test_lifecycle process.test_released process.test_chart.RenderingTests) \
 	$(addprefix tests.compat.,cluster.test_membership api.test_differential api.test_watch api.test_client_libraries \
 		tools.test_etcdctl v2.test_mixed) \
 	$(addprefix tests.postgresql.,test_standby test_backend test_dialect test_pooler test_released) \

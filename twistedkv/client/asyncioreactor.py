@@ -19,8 +19,11 @@ from twisted.python.failure import Failure
 from zope.interface import provider
 
 from twistedkv.client.awaitable import (
+    FOR_ANY_THREAD,
     HOME_LOOPS,
     AwaitableDeferred,
+    call_async,
+    forward,
     is_pending,
     loop_without_reactor,
     reactor_is_running,
@@ -115,6 +118,7 @@ class ChannelPerLoop:
         # A loop keeps only weak references to its generators, so these references keep them alive.
         self._closers: dict[asyncio.AbstractEventLoop, AsyncGenerator[None, None]] = {}
         self._settings: dict[str, object] = {}  # The attributes that the program has set. They apply to every channel.
+        self._loop_count = 0  # Includes the loops that have ended.
         self._creator = threading.get_ident()
         self._early: AwaitableDeferred[Any] | None = None  # The last call that _expect_loop has watched.
         self._home = loop_without_reactor()
@@ -149,8 +153,10 @@ class ChannelPerLoop:
             return begin()
         loop = self._loop()
         if loop is not None and loop.is_running():
-            return _forward(begin, loop)
+            return forward(begin, loop)
         if loop is None and not self._may_start_reactor():
+            if name.endswith(FOR_ANY_THREAD):
+                return self._call_in_other_loop(begin)
             raise wrong_thread_error(name)
         reply = begin()
         reply.loops = (loop,)
@@ -158,6 +164,15 @@ class ChannelPerLoop:
             self._early = reply
             _expect_loop(reply, self.reactor.callWhenRunning if loop is None else loop.call_soon_threadsafe)
         return reply
+
+    def _call_in_other_loop(self, begin: Callable[[], AwaitableDeferred[T]]) -> AwaitableDeferred[T]:
+        """Forward a call to the only loop that has used the client. Of several, the one that awaits it is meant."""
+        running = [loop for loop in list(self._channels) if (loop.is_running() if loop else reactor_is_running())]
+        if not running:
+            return begin()
+        if self._loop_count == 1:
+            return forward(begin, running[0])
+        return cast("AwaitableDeferred[T]", call_async(begin, in_task=False))
 
     def _may_start_reactor(self) -> bool:
         if reactor_is_running() or any(loop.is_running() for loop in list(self._closers)):
@@ -174,6 +189,7 @@ class ChannelPerLoop:
     def _current(self) -> Channel:
         loop = self._loop()
         if loop not in self._channels:
+            self._loop_count += 1
             channel = self._channels[loop] = self._open(loop)
             for name, value in self._settings.items():
                 setattr(channel, name, value)
@@ -193,21 +209,6 @@ class ChannelPerLoop:
         with suppress(StopIteration):
             closer.asend(None).send(None)  # This runs the generator up to its `yield`.
         return channel
-
-
-def _forward(begin: Callable[[], AwaitableDeferred[T]], loop: asyncio.AbstractEventLoop) -> AwaitableDeferred[T]:
-    """Begin a call in another thread's loop, as ``run_coroutine_threadsafe(kv.put(…), loop)`` requires."""
-
-    def start(_: None) -> AwaitableDeferred[T]:
-        work = begin()
-        reply.take_back = work.take_back
-        return work
-
-    reply: AwaitableDeferred[Any] = AwaitableDeferred()
-    reply.forwarded_to = loop
-    reply.addCallback(start)
-    loop.call_soon_threadsafe(reply.callback, None)
-    return reply
 
 
 def _expect_loop(reply: AwaitableDeferred[T], when_running: Callable[[Callable[[], object]], object]) -> None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, cast
 from weakref import WeakSet
 
 from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.threads import blockingCallFromThread
 from twisted.python.failure import Failure
 from twisted.python.threadable import isInIOThread
 
@@ -24,6 +25,8 @@ T = TypeVar("T")
 # The loops in which a client was created. A call may begin while such a loop is not running, as in
 # run_until_complete(kv.put(…)).
 HOME_LOOPS: Final[WeakSet[asyncio.AbstractEventLoop]] = WeakSet()
+# These methods begin no new work, so a call from the wrong thread is forwarded instead of refused.
+FOR_ANY_THREAD: Final = (".close", ".__aexit__", "Client.__aenter__", "Lease.when_lost")
 
 
 class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
@@ -38,7 +41,7 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
         take_back: called with the result if the caller is cancelled before it gets it; None: the result is dropped.
         is_condition: programs test the result with ``if``, so a test of this object causes a warning.
         loops: the asyncio loops that may await an early call.
-        forwarded_to: the loop that makes the call, if the method was called in another thread.
+        forwarded_to: the asyncio loop or the reactor that makes the call, if the method was called in another thread.
     """
 
     call = ""
@@ -46,7 +49,7 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
     is_condition = False
     take_back: Callable[[T], object] | None = None
     loops: Container[object] = HOME_LOOPS
-    forwarded_to: asyncio.AbstractEventLoop | None = None
+    forwarded_to: Any = None
     cr_running, cr_suspended = False, True  # anyio calls inspect.getcoroutinestate before it cancels a task.
     # The generator that an asyncio task drives when it runs this object as a coroutine.
     _steps: Generator[Any, Any, T] | None = None
@@ -64,8 +67,10 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
 
     def __await__(self) -> Generator[Any, Any, T]:
         loop = running_loop()
-        if loop is not None and self.forwarded_to is not None and loop is not self.forwarded_to:
+        if loop is not None and self.forwarded_to not in (None, loop):
             # A Deferred is not thread-safe, so the loop that makes the call awaits it.
+            if not isinstance(self.forwarded_to, asyncio.AbstractEventLoop):
+                return (yield from loop.run_in_executor(None, blockingCallFromThread, self.forwarded_to, lambda: self))
             waiting = asyncio.run_coroutine_threadsafe(asyncio.wait_for(self, None), self.forwarded_to)
             return (yield from asyncio.wrap_future(waiting))
         if loop is not None and is_pending(self):
@@ -126,14 +131,18 @@ def coroutine_function(method: Callable[P, AwaitableDeferred[T]]) -> Callable[P,
         if is_early and _is_called_by_asgiref():
             return cast("AwaitableDeferred[T]", call_async(partial(call, *args, **kwargs), in_task=False))
         channel: Any = getattr(owner, "channel", None) or getattr(owner, "_channel", None)
+        reply: AwaitableDeferred[T]
         is_per_loop = hasattr(channel, "call_without_loop")
         if is_per_loop and is_early:
-            reply: AwaitableDeferred[T] = channel.call_without_loop(name, partial(method, *args, **kwargs))
-        elif not is_per_loop and _uses_reactor_of_other_thread(channel):
-            raise wrong_thread_error(name)
-        else:
+            reply = channel.call_without_loop(name, partial(method, *args, **kwargs))
+        elif is_per_loop or not _uses_reactor_of_other_thread(channel):
             reply = method(*args, **kwargs)
-        reply.call, reply.is_early = name, is_early
+        elif name.endswith(FOR_ANY_THREAD):
+            reply = forward(partial(method, *args, **kwargs), None)
+        else:
+            raise wrong_thread_error(name)
+        if isinstance(reply, Deferred):  # See ChannelPerLoop._call_in_other_loop.
+            reply.call, reply.is_early = name, is_early
         return reply
 
     if sys.version_info >= (3, 12):
@@ -254,6 +263,22 @@ def loop_without_reactor() -> asyncio.AbstractEventLoop | None:
 def is_pending(reply: Deferred[Any]) -> bool:
     """Whether the result has not arrived yet."""
     return not reply.called or bool(reply.paused)
+
+
+def forward(begin: Callable[[], AwaitableDeferred[T]], loop: asyncio.AbstractEventLoop | None) -> AwaitableDeferred[T]:
+    """Begin a call in another thread's loop, or with None, in the thread of Twisted's reactor."""
+
+    def start(_: None) -> AwaitableDeferred[T]:
+        work = begin()
+        reply.take_back = work.take_back
+        return work
+
+    reply: AwaitableDeferred[Any] = AwaitableDeferred()
+    reply.forwarded_to, reply.loops = loop or sys.modules["twisted.internet.reactor"], (loop,)
+    reply.addCallback(start)
+    call_soon = reply.forwarded_to.callFromThread if loop is None else loop.call_soon_threadsafe
+    call_soon(reply.callback, None)
+    return reply
 
 
 def wrong_thread_error(call: str) -> RuntimeError:

@@ -495,7 +495,10 @@ class Client:
 
     @returns_deferred
     async def close(self) -> None:
-        """Close the connections of this event loop, as the end of ``async with`` does. Calls in progress fail."""
+        """Close the connections of this event loop, as the end of ``async with`` does. Calls in progress fail.
+
+        Any thread can call this. If several loops have used the client, await the result in the one that you mean.
+        """
         await shielded(Deferred.fromCoroutine(self.channel.close()))  # Otherwise its leases would still be renewed.
 
     @returns_deferred

@@ -9,7 +9,7 @@ from asgiref.sync import async_to_sync
 
 from tests.support.servers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
-from twistedkv.client import Client
+from twistedkv.client import Client, KVError
 
 _PUT = """
 import sys
@@ -30,6 +30,20 @@ async def main(reactor):
     async def in_own_loop():
         print(await kv.get("a"), type(kv.channel.reactor).__name__)
     await deferToThread(asyncio.run, in_own_loop())
+
+react(main)
+"""
+_CLOSED_OUTSIDE_THE_REACTOR = """
+import asyncio, sys
+from twisted.internet.task import react
+from twisted.internet.threads import deferToThread
+from twistedkv.client import Client
+
+async def main(reactor):
+    for kv in Client(sys.argv[1], reactor=reactor), Client(sys.argv[1]):
+        await kv.get("a")
+        await deferToThread(lambda: asyncio.run(kv.close()))
+        await kv.get("a").addErrback(lambda failure: print(failure.value.code.name))
 
 react(main)
 """
@@ -85,7 +99,7 @@ class ThreadTests(ProgramCase):
             with self.assertRaises(RuntimeError):
                 await asyncio.to_thread(kv.put, "a", "1")
             async with kv.lease(600) as lease, kv.lock("job") as lock, kv.watch("a") as changes:
-                for method in lease.revoke, lease.when_lost, lock.release, aiter(changes).__anext__:
+                for method in lease.revoke, lock.release, aiter(changes).__anext__:
                     with self.assertRaises(RuntimeError):
                         await asyncio.to_thread(method)
                 self.assertEqual((lease.is_alive, lock.is_held, await kv.get("a")), (True, True, None))
@@ -107,6 +121,51 @@ class ThreadTests(ProgramCase):
                 await kv.put("a", "2")
 
         asyncio.run(asyncio.wait_for(use(), HANG_S), debug=True)  # In this mode, asyncio checks the calling thread.
+
+    def test_close_in_another_thread(self) -> None:
+        """The client's only loop closes it, whichever loop awaits the result, if any."""
+
+        async def use(kv: Client, wait) -> None:
+            loop, lease = asyncio.get_running_loop(), kv.lease(2)
+            await lease.grant()
+            lost = await asyncio.to_thread(lease.when_lost)
+            await asyncio.to_thread(lambda: wait(kv.close(), loop))
+            await lost
+            with self.assertRaises(KVError):
+                await kv.get("a")
+
+        for wait in (
+            lambda reply, loop: asyncio.run_coroutine_threadsafe(reply, loop).result(HANG_S),
+            lambda reply, _: asyncio.run(reply),
+            lambda *_: None,
+        ):
+            asyncio.run(asyncio.wait_for(use(Client(self.server.endpoint), wait), HANG_S), debug=True)
+
+    def test_close_one_of_several_loops(self) -> None:
+        kv = Client(self.server.endpoint)
+
+        async def get() -> None:
+            await kv.get("a")
+
+        def in_second_loop() -> None:
+            with asyncio.Runner() as runner:
+                runner.run(get())
+                runner.run(kv.close())
+                self.assertRaises(KVError, runner.run, get())
+
+        async def use() -> None:
+            await get()
+            await asyncio.to_thread(in_second_loop)
+            await get()
+
+        asyncio.run(asyncio.wait_for(use(), HANG_S), debug=True)
+
+    def test_close_unused_client(self) -> None:
+        self.successResultOf(asyncio.run(asyncio.to_thread(Client(self.server.endpoint).close)))
+
+    def test_close_outside_the_reactor(self) -> None:
+        output = self.python("-c", _CLOSED_OUTSIDE_THE_REACTOR, self.server.endpoint).communicate(timeout=HANG_S)
+        self.assertEqual(output, ("CANCELLED\nCANCELLED\n", ""))
 
     def test_async_to_sync(self) -> None:
         async_to_sync(Client(self.server.endpoint).put)("a", "1")
