@@ -112,7 +112,7 @@ def use_installed_member() -> str:
 
 
 def _s3_variables(data: bytes) -> dict[str, str]:
-    """The variables as the service gets them. Shell syntax, which only ``tkv setup`` refuses, is read as in 1.1."""
+    """The variables as the service gets them. A file with shell syntax is read as in 1.1."""
     from twistedkv.files.environment import parse_environment  # slow to import
     from twistedkv.keyspace.syntax import read_variables
 

@@ -1,26 +1,29 @@
 """Reads a file of variables as ``EnvironmentFile=`` in systemd.exec(5) does.
 
-systemd starts a service even if it ignores a line, or takes shell syntax literally. Such lines are refused here.
+systemd starts a service even if it ignores a line, or takes shell syntax literally. Such lines are reported here.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Final
 
 # Before version 254, systemd continues a comment that ends with a backslash. That matters only before an assignment.
 _COMMENTS: Final = re.compile(r"(?:[ \t\r\n]|[#;][^\r\n\0]*(?![^\r\n\0]|(?<=\\)\n[ \t]*\w))*")
 # A byte order mark makes systemd ignore the first line, which does no harm if that line sets nothing.
 _HARMLESS_MARK: Final = re.compile(r"\A\ufeff(?=(?:[#;][^=\r\n]*)?(?:[\r\n]|\Z))")
-_ASSIGNMENT: Final = re.compile(
-    r"""(?P<name>[A-Za-z_][A-Za-z0-9_]*) [ \t]* = [ \t]*
-        (?: '(?P<single>[^']*)' | "(?P<double>(?:[^"\\]|\\.)*)"
-          | (?!['"]) (?P<bare>(?:[ \t]* (?:[^ \t\r\n\\]|\\.?))*) )?
-        [ \t]* (?P<rest>[^\r\n]*)""",
+_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_QUOTED: Final = re.compile(r"""(?:'([^']*)'?|"((?:[^"\\]|\\.?)*)"?)[ \t]*""", re.DOTALL)
+# A value is any number of quoted parts, and then bare text. A quote that is not closed takes the rest of the file.
+_STATEMENT: Final = re.compile(
+    rf"""[#;][^\r\n]* | (?P<name>.[^=\r\n]*)
+        (?: = [ \t]* (?P<quoted>(?:{_QUOTED.pattern})*) (?P<bare>(?:[ \t]* (?:[^ \t\r\n\\]|\\.?))*) )?""",
     re.VERBOSE | re.DOTALL,
 )
-_BARE_ESCAPE: Final = re.compile(r"\\(?:\n|(.)|\Z)")
-_QUOTED_ESCAPE: Final = re.compile(r'\\(?:\n|(["\\`$]))')
+_ONE_PAIR: Final = re.compile(r"""(?:'[^']*'|"(?:[^"\\]|\\.)*")[ \t]*""", re.DOTALL)
+_BARE_ESCAPE: Final = re.compile(r"\\(?:[\r\n]|(.)|\Z)")
+_QUOTED_ESCAPE: Final = re.compile(r'\\(?:\n|(["\\`$])|\Z)')
 # A dollar sign before other text is more likely a part of a password.
 _EXPANSION: Final = re.compile(r"\$[{(]|\$[A-Z][A-Z0-9_]+\b|\A\$[a-z_]+\Z|`.+`")
 # systemd ignores the whole file if a value has invalid UTF-8 or one of Unicode's noncharacters.
@@ -31,24 +34,31 @@ _ENCODING: Final = "systemd requires UTF-8 without a byte order mark; save the f
 _OR_QUOTE: Final = "or, if it belongs to the value, put the whole value in single quotes"
 
 
-def parse_environment(data: bytes) -> dict[str, str]:
+def parse_environment(data: bytes, warn: Callable[[str], object] | None = None) -> dict[str, str]:
     """Return the variables that systemd gives a service.
 
+    Args:
+        warn: gets a message for each doubtful line. It has the line's number and the correction, but none of its text,
+            which may be a password.
+
     Raises:
-        ValueError: a line is refused. The message has its number and the correction, but none of its text, which may
-            be a password.
+        ValueError: a value is not text, or without ``warn``, a line is doubtful.
     """
     text = _HARMLESS_MARK.sub("", data.decode("utf-8", "surrogateescape"))
     variables: dict[str, str] = {}
     at = 0
-    while (at := _after_comments(text, at)) < len(text):
-        found = _ASSIGNMENT.match(text, at)
-        mistake = _mistake_in(found) if found else _why_ignored(text[at:].partition("\n")[0])
-        if mistake or not found:
-            line = text.count("\n", 0, at) + 1
-            raise ValueError(f"line {line}: {mistake}")
-        variables[found["name"]] = _value(found)
-        at = found.end()
+    while found := _STATEMENT.match(text, _after_comments(text, at)):
+        at, name = found.end(), (found["name"] or "").rstrip(" \t")
+        if found["bare"] is not None and _NAME.fullmatch(name):
+            variables[name], mistake = _value(found), _mistake_in(name, found)
+        else:
+            mistake = _why_ignored(found[0])
+        is_unreadable = _NOT_TEXT.search(found[0])
+        if mistake or is_unreadable:
+            line = text.count("\n", 0, found.start()) + 1
+            if warn is None or is_unreadable:
+                raise ValueError(f"line {line}: {_ENCODING if is_unreadable else mistake}")
+            warn(f"line {line}: {mistake}")
     return variables
 
 
@@ -58,35 +68,37 @@ def _after_comments(text: str, at: int) -> int:
 
 
 def _value(found: re.Match[str]) -> str:
-    if found["double"]:
-        return _QUOTED_ESCAPE.sub(r"\1", found["double"])
-    return found["single"] or _BARE_ESCAPE.sub(r"\1", found["bare"] or "")
+    parts = [single + _QUOTED_ESCAPE.sub(r"\1", double) for single, double in _QUOTED.findall(found["quoted"])]
+    return "".join(parts) + _BARE_ESCAPE.sub(r"\1", found["bare"])
 
 
 def _why_ignored(line: str) -> str:
     if line.startswith(("#", ";")):
         return "systemd may continue this comment on the next line; remove the backslash at its end"
-    if line.startswith("\ufeff") or _NOT_TEXT.search(line):
+    if line.startswith("\ufeff"):
         return _ENCODING
     if re.match(r"export\s", line):
         return "systemd ignores a line that begins with `export`; remove that word, and write NAME=value"
     return "systemd ignores this line; write NAME=value, with only letters, digits and _ in the name"
 
 
-def _mistake_in(found: re.Match[str]) -> str:
+def _mistake_in(name: str, found: re.Match[str]) -> str:
     """Why an assignment probably does not do what its author meant; empty if it does."""
+    quoted, rest = found["quoted"], found["bare"]
     # Escaped punctuation is meant literally, so it is masked.
     masked = re.sub(r"\\[^\w\r\n]", "-", found[0].partition("=")[2])
-    bare = masked if found["bare"] else ""
-    expandable = "" if found["single"] else masked.strip(' \t"')
-    is_command = found["name"].endswith("_COMMAND")  # Its value may have a script for `sh -c`.
+    bare = "" if quoted else masked
+    expandable = "" if quoted.startswith("'") else masked.strip(' \t"')
+    is_command = name.endswith("_COMMAND")  # Its value may have a script for `sh -c`.
     rules = (
-        (_NOT_TEXT.search(found[0]), _ENCODING),
         (
-            found["rest"].startswith(("#", ";")) or re.search(r"\s#" if is_command else r"\s[#;]", bare),
+            (quoted and rest.startswith(("#", ";"))) or re.search(r"\s#" if is_command else r"\s[#;]", bare),
             f"systemd reads the comment as a part of the value; move it to a line of its own, {_OR_QUOTE}",
         ),
-        (found["rest"], "a value that begins with a quote must end with it; put one pair of quotes around all of it"),
+        (
+            quoted and not _ONE_PAIR.fullmatch(quoted + rest),
+            "a value that begins with a quote must end with it; put one pair of quotes around all of it",
+        ),
         ("\\\r" in expandable, "systemd does not continue a line that ends with CRLF; write the value on one line"),
         (re.search(r"\\\w", bare), f"systemd drops the backslash; remove it, {_OR_QUOTE}"),
         (

@@ -77,7 +77,8 @@ def _options(setup: MemberSetup) -> Iterator[Step]:
     yield Step(f"Create the encryption key {key}", f"{script}\nsync {key.parent}", key.exists)
 
     # A copy from another machine has the owner and the modes that the copying program has given it.
-    modes = _SHARED_MODES | ({layout.S3_VARIABLES_FILE: 0o600} if setup.s3_variables else {})
+    has_s3_file = setup.s3_variables or layout.S3_VARIABLES_FILE.exists()
+    modes = _SHARED_MODES | ({layout.S3_VARIABLES_FILE: 0o600} if has_s3_file else {})
     script = "\n".join(f"chown root:{USER} {path}\nchmod {mode:o} {path}" for path, mode in modes.items())
     title = f"Allow only root and the service to read {layout.SHARED_DIRECTORY}"
     yield Step(title, script, lambda: all(map(_has_permissions, modes, modes.values())))

@@ -61,7 +61,8 @@ def start():
     variables = {"NOTIFY_SOCKET": "@notify", "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"}
     for file in (Path(name.removeprefix("-")) for name in settings("EnvironmentFile")):
         if file.exists():
-            variables |= dict(word.split("=", 1) for word in shlex.split(file.read_text(), comments=True))
+            text = file.read_text().replace("\nexport ", "\n# ")  # systemd ignores such a line.
+            variables |= dict(word.split("=", 1) for word in shlex.split(text, comments=True))
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as messages, JOURNAL.open("ab") as journal:
         messages.bind("\0notify")
         variables["JOURNAL_STREAM"] = f"{JOURNAL.stat().st_dev}:{JOURNAL.stat().st_ino}"
