@@ -60,11 +60,11 @@ def load_config(flags: Mapping[str, str], environment: Mapping[str, str]) -> Con
     """Build the configuration from ``flags``, ``environment`` and the configuration file that they name.
 
     Args:
-        flags: values by flag, without dashes.
+        flags: values by flag, without dashes. An unknown flag is ignored with a ``RuntimeWarning``.
         environment: all variables of the process.
 
     Raises:
-        ConfigError: an option is unknown, or its value is invalid.
+        ConfigError: a value is invalid, or the file has an unknown option.
     """
     gathered = gather(KNOWN, flags, environment, read_file)
     settings = _without_empty(gathered)

@@ -6,6 +6,7 @@ A flag overrides an environment variable, which overrides the file. Of the varia
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
@@ -75,11 +76,12 @@ def gather(
         read_file: returns the values in the configuration file of that name, by any name of the option.
 
     Raises:
-        ConfigError: a flag is unknown, an option is set by two of its names in one source, or ``read_file`` fails.
+        ConfigError: an option is set by two of its names in one source, or ``read_file`` fails.
     """
     names = _by_name(options)
     for flag in flags:
-        _check_known(names, flag, "--")
+        if problem := _if_unknown(names, flag, "--"):  # An embedding program may not have started Twisted's log.
+            warnings.warn(problem, RuntimeWarning, stacklevel=3)
     layers = [{flag: RawSetting(text, f"--{flag}") for flag, text in flags.items()}]
     # A file of variables may begin with a byte order mark, which is then a part of the first name.
     environment = {name.removeprefix("\ufeff"): text for name, text in environment.items()}
@@ -122,7 +124,8 @@ def parse_flags(options: Options, arguments: Sequence[str]) -> dict[str, str]:
             raise ConfigError(f"unexpected argument {argument!r}: expected an option, such as --name=a")
         dashes = 2 if argument.startswith("--") else 1
         flag, equals, text = argument[dashes:].partition("=")
-        _check_known(names, flag, argument[:dashes])
+        if problem := _if_unknown(names, flag, argument[:dashes]):
+            raise ConfigError(problem)
         if not equals:
             if flag in names and names[flag].kind is BOOL:
                 text = "true"
@@ -136,9 +139,10 @@ def parse_flags(options: Options, arguments: Sequence[str]) -> dict[str, str]:
     return flags
 
 
-def _check_known(names: Options, flag: str, dashes: str) -> None:
-    if flag not in names and flag not in FILE_FLAGS:
-        raise ConfigError(f"unknown option {dashes}{flag}{nearest(names, flag.lower(), '--')}")
+def _if_unknown(names: Options, flag: str, dashes: str) -> str:
+    """The message for an unknown flag; empty for a known one."""
+    is_known = flag in names or flag in FILE_FLAGS
+    return "" if is_known else f"unknown option {dashes}{flag}{nearest(names, flag.lower(), '--')}"
 
 
 def _by_name(options: Options) -> dict[str, Option]:
@@ -150,7 +154,7 @@ def _by_flag(names: Options, layer: Mapping[str, RawSetting]) -> dict[str, RawSe
     found: dict[str, RawSetting] = {}
     for name, setting in layer.items():
         if name not in names:
-            continue  # This setting names the configuration file.
+            continue  # This setting is unknown, or names the configuration file.
         flag = names[name].flag
         if flag in found:
             both = f"{found[flag].source} and {setting.source}"

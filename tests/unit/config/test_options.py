@@ -65,9 +65,11 @@ class DefaultTests(_Case):
         used |= set(re.findall(r"self\.(\w+)", (package / "config" / "options.py").read_text()))  # by its properties
         self.assertEqual(OPTION_OF_FIELD.keys() - used, set())
 
-    def test_unknown_flag_is_refused(self) -> None:
-        """A field's name in place of the flag's is an error that suggests the flag."""
-        self.assertIn("--backup-every?", self.refusal(backup_every_s="1d"))
+    def test_unknown_flag_is_ignored(self) -> None:
+        """A field's name in place of the flag's causes a warning that suggests the flag."""
+        self.assertEqual(load_config({"backup_every_s": "1d"}, {}), load_config({}, {}))
+        [warning] = self.flushWarnings([self.test_unknown_flag_is_ignored])
+        self.assertIn("--backup-every?", warning["message"])
 
     def test_listens_as_advertised(self) -> None:
         """If only the advertised URLs are set, the member listens with their schemes; its address stays loopback."""
