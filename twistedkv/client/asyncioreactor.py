@@ -91,6 +91,12 @@ class LoopReactor(AsyncioSelectorReactor):
         self.installNameResolver(GAIResolver(self, lambda: cast(Any, _ThreadPerCall()), cast(Any, getaddrinfo)))
         self.startRunning(installSignalHandlers=False)
 
+    def callLater(self, delay: float, callable: Any, *args: object, **kwargs: object) -> Any:
+        # The inherited method replaces the loop's timer for each request, even if it is set for an earlier call.
+        if 0 < (self.timeout() or 0) < delay:
+            return super(AsyncioSelectorReactor, self).callLater(delay, callable, *args, **kwargs)
+        return super().callLater(delay, callable, *args, **kwargs)
+
     def crash(self) -> None:
         super(AsyncioSelectorReactor, self).crash()  # The inherited method would stop the loop.
 

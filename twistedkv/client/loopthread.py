@@ -203,6 +203,8 @@ class LoopThread:
 
     def _select(self, select: Callable[[float | None], T], timeout_s: float | None) -> T:
         """Wait for the loop's sockets, and let the other greenlets of this native thread run."""
+        if "gevent" not in sys.modules and not self._is_greenlet:
+            return select(timeout_s)
         # A native thread uses gevent only if it has greenlets. Starting a hub during patch_all() can deadlock, and
         # Python can crash at its exit if such a thread is switching greenlets.
         may_switch = threads_are_greenlets() and (self._is_greenlet or (has_hub() and not self._is_exiting))

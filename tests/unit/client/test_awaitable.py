@@ -110,6 +110,17 @@ class AsyncioTests(SynchronousTestCase):
         """Tasks of asyncio await replies, and get their results and errors."""
         asyncio.run(self._tasks())
 
+    def test_timers_before_and_after_the_first(self) -> None:
+        async def wait() -> list[float]:
+            reactor, fired = LoopReactor(), asyncio.Queue()
+            calls = [reactor.callLater(delay_s, fired.put_nowait, delay_s) for delay_s in (600, 0.01, 0.02, 0.03)]
+            calls[1].cancel()
+            delays = [await fired.get(), await fired.get()]
+            reactor.close()
+            return delays
+
+        self.assertEqual(asyncio.run(asyncio.wait_for(wait(), 60)), [0.02, 0.03])
+
     async def _cancel(self) -> None:
         reactor = LoopReactor()
         worker = Worker(reactor)
