@@ -70,7 +70,8 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
         if loop is not None and self.forwarded_to not in (None, loop):
             # A Deferred is not thread-safe, so the loop that makes the call awaits it.
             if not isinstance(self.forwarded_to, asyncio.AbstractEventLoop):
-                return (yield from loop.run_in_executor(None, blockingCallFromThread, self.forwarded_to, lambda: self))
+                wait: Callable[..., Any] = blockingCallFromThread
+                return cast(T, (yield from loop.run_in_executor(None, wait, self.forwarded_to, lambda: self)))
             waiting = asyncio.run_coroutine_threadsafe(asyncio.wait_for(self, None), self.forwarded_to)
             return (yield from asyncio.wrap_future(waiting))
         if loop is not None and is_pending(self):

@@ -9,6 +9,7 @@ from itertools import count
 from typing import Any, TypeVar, cast, overload
 
 from twisted.internet.defer import Deferred
+from twisted.logger import Logger
 
 from twistedkv.client.asyncioreactor import ChannelPerLoop
 from twistedkv.client.awaitable import AwaitableDeferred, returns_deferred
@@ -51,6 +52,8 @@ from twistedkv.scheduling.durations import in_seconds, in_whole_seconds
 from twistedkv.scheduling.reactor import Reactor
 
 T = TypeVar("T")
+
+_log = Logger()
 
 
 class Pairs(list[KeyValue]):
@@ -329,7 +332,7 @@ class Client:
             previous: also deliver the value before each change, as :attr:`Change.previous`.
         """
         if key and prefix:
-            raise ValueError('specify either a key or a prefix, as in watch(prefix="config/")')
+            _log.warn('watching only the key {key!r}; for a prefix, call watch(prefix="config/")', key=key)
         start, end = (as_bytes(key), b"") if key else prefix_range(prefix)
         request = WatchCreateRequest(key=start, range_end=end, start_revision=revision, prev_kv=previous)
         return Changes(Watcher(self.channel, request))
@@ -474,7 +477,7 @@ class Client:
     async def services(self, name: str = "", tag: str = "") -> list[Instance]:
         """Return the passing instances of a service, or of all services, optionally only those with a tag."""
         if tag and not isinstance(tag, str):
-            raise TypeError(f"tag must be one string, not {type(tag).__name__}")
+            _log.warn("no instance can have the tag {tag!r}; pass one string", tag=tag)
         return passing(await read_statuses(self.channel, name, tag))
 
     def catalog(self, name: str = "") -> Catalog:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from random import Random
 from typing import Any, TypeVar
 
@@ -10,6 +11,7 @@ from twisted.internet.base import DelayedCall
 from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.internet.error import ConnectionRefusedError
 from twisted.internet.testing import MemoryReactorClock
+from twisted.logger import LogLevel, capturedLogs
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -188,6 +190,14 @@ class MemoryClusterCase(SynchronousTestCase):
         running = self.begin(work)
         self._background.append(running)
         return running
+
+    @contextmanager
+    def one_warning(self) -> Iterator[None]:
+        """Check that the client logs exactly one warning during the block."""
+        with capturedLogs() as events:
+            yield
+        levels = [event["log_level"] for event in events if event["log_namespace"].startswith("twistedkv.client.")]
+        self.assertEqual(levels.count(LogLevel.warn), 1)
 
     def run_now(self, work: Coroutine[Any, Any, T] | Deferred[T]) -> T:
         """The result of ``work``, which needs no time to pass."""

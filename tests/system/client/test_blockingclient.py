@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -296,13 +297,13 @@ class BlockingClientTests(ServerCase):
         self.assertEqual([*results, leading.when_lost(0), lease.when_lost(0)], [True] * 4)
 
     def test_async_work(self) -> None:
-        """A leader rejects an ``async`` function, which would never run."""
+        """A leader returns the coroutine of an ``async`` function, with a warning."""
 
-        async def work() -> None:
-            pass
+        async def work() -> int:
+            return 42
 
-        with self.kv.leading("boss") as leading:
-            self.assertRaises(TypeError, leading.run, work)
+        with self.kv.leading("boss") as leading, self.assertLogs("twistedkv.client", "WARNING"):
+            self.assertEqual(asyncio.run(leading.run(work)), 42)
 
     def test_generators_that_use_the_client(self) -> None:
         """An argument can be a generator that reads keys."""

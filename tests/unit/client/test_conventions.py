@@ -44,13 +44,18 @@ class ConventionTests(MemoryClusterCase):
         self.assertEqual([(pair == other, pair != other) for other in (*pairs, None)], [(True, False), (False, True)])
 
     def test_key_and_prefix(self) -> None:
-        """A watch does not ignore ``prefix``."""
-        self.assertRaises(ValueError, self.kv.watch, "config/", prefix=True)
+        """The key is watched."""
+        with self.one_warning():
+            changes = self.run_now(self.kv.watch("a", prefix="b").__aenter__())
+        for key in "b", "a1", "a":
+            self.run_now(self.kv.put(key, ""))
+        self.assertEqual(self.run_now(anext(aiter(changes))).key, b"a")
+        self.run_now(changes.__aexit__())
 
     def test_list_of_tags(self) -> None:
-        """A list is rejected as a tag, because it would match no instance."""
         tags: Any = ["v2"]
-        self.failureResultOf(self.begin(self.kv.services("web", tags)), TypeError)
+        with self.one_warning():
+            self.assertEqual(self.run_now(self.kv.services("web", tags)), [])
 
     def test_granted_twice(self) -> None:
         """The block of a lease that was already granted deletes all its keys."""

@@ -160,18 +160,22 @@ class ElectionTests(CoordinationCase):
         self.run_now(election.resign())
 
     def test_campaign_without_a_lease(self) -> None:
-        """An observer cannot campaign, because all observers would lead at once."""
-        self.failureResultOf(self.begin(self.candidate(0).campaign("a")), ValueError)
-        self.assertEqual(self.keys(), [])
+        election = self.candidate(0)
+        with self.one_warning():
+            self.run_now(election.campaign("a"))
+        self.assertEqual(self.run_now(election.leader()).value, b"a")
 
     def test_proclaim_while_waiting(self) -> None:
-        """A candidate that waits cannot proclaim, even if it was the leader before."""
+        """A waiting candidate changes the value that it will have as the leader."""
         first, second = self.candidate(1), self.candidate(2)
         self.run_now(first.campaign("a"))
         self.run_now(first.resign())
         self.run_now(second.campaign("b"))
         self.background(first.campaign("a"))
-        self.failureResultOf(self.begin(first.proclaim("x")), NotElectedError)
+        with self.one_warning():
+            self.run_now(first.proclaim("x"))
+        self.run_now(second.resign())
+        self.assertEqual(self.run_now(first.leader()).value, b"x")
 
     def test_lost_leadership(self) -> None:
         """A leader whose lease has ended cannot proclaim any more."""

@@ -17,10 +17,11 @@ from inspect import iscoroutine
 from typing import Any, Generic, TypeVar
 
 from twisted.internet.defer import Deferred, succeed
+from twisted.logger import Logger
 
 from twistedkv.client.blocking.context import BlockingContext
 from twistedkv.client.client import Client
-from twistedkv.client.concurrency.callers import Caller
+from twistedkv.client.concurrency.callers import LockCaller
 from twistedkv.client.concurrency.decoded import DecodingView
 from twistedkv.client.concurrency.election import Election, NotElectedError
 from twistedkv.client.concurrency.leading import RESTART_S, Leading, log_restart
@@ -39,6 +40,8 @@ from twistedkv.scheduling.durations import in_seconds
 
 T = TypeVar("T")
 Wrapped = TypeVar("Wrapped", Changes, Lease, Lock, Leading, Registration)
+
+_log = Logger()
 
 
 class _Block(BlockingContext, Generic[Wrapped]):
@@ -156,7 +159,7 @@ class BlockingLock(_Block[Lock]):
             TimeoutError: the lock was not acquired within ``timeout_s``.
             LockLostError: the lease has expired.
         """
-        return self._thread.run(partial(self._wrapped._acquire_for, Caller(), timeout_s, blocking))
+        return self._thread.run(partial(self._wrapped._acquire_for, LockCaller(), timeout_s, blocking))
 
     def release(self) -> None:
         """Release the lock, which another thread may have acquired. This does nothing if the lock is not held.
@@ -164,10 +167,10 @@ class BlockingLock(_Block[Lock]):
         Raises:
             RuntimeError: the caller's own :meth:`acquire` has failed, and another thread or task is the holder.
         """
-        self._thread.run(partial(self._wrapped._release_for, Caller()))
+        self._thread.run(partial(self._wrapped._release_for, LockCaller()))
 
     def _acquire(self) -> None:
-        self._thread.run(partial(self._wrapped._acquire_for, Caller(is_block=True)))
+        self._thread.run(partial(self._wrapped._acquire_for, LockCaller(is_block=True)))
 
 
 class BlockingElection:
@@ -198,7 +201,7 @@ class BlockingElection:
         """Change the leader's value without another election.
 
         Raises:
-            NotElectedError: this client is not the leader.
+            NotElectedError: this client is neither the leader nor waiting to become it.
         """
         self._thread.run(lambda: self._election.proclaim(value))
 
@@ -272,8 +275,7 @@ class BlockingLeading(_Block[Leading]):
             try:
                 result = work()
                 if iscoroutine(result):
-                    result.close()
-                    raise TypeError("BlockingClient cannot run an `async` function; use Client")
+                    _log.warn("BlockingClient returns a coroutine without running it; use Client")
                 if self.is_leader:
                     return result
             except NotElectedError:

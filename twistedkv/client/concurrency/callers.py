@@ -18,11 +18,11 @@ class _ContextIdentity:
 
 
 _CURRENT: Final = ContextVar[_ContextIdentity]("caller")
-_BLOCKS: Final = ContextVar["tuple[ref[Caller], ...]"]("blocks", default=())
+_BLOCKS: Final = ContextVar["tuple[ref[LockCaller], ...]"]("blocks", default=())
 SEQUENCE: Final = count()  # Orders calls and their failures.
 
 
-class Caller:
+class LockCaller:
     """The origin of one call. With ``is_block``, the call enters a ``with`` block.
 
     Attributes:
@@ -45,7 +45,7 @@ class Caller:
     def has_ended(self) -> bool:
         return self._task.done() if self._task else self._thread not in threading.enumerate()
 
-    def is_within(self, block: Caller) -> bool:
+    def is_within(self, block: LockCaller) -> bool:
         """Whether the call comes from that block, or from a task that was started in it."""
         return ref(block) in self._blocks
 

@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
+from twisted.logger import Logger
+
 from twistedkv.client.awaitable import Iteration, acquires, returns_deferred
 from twistedkv.client.concurrency.contender import Contender, puts
 from twistedkv.errors import KVError
 from twistedkv.pb.keys import as_bytes, prefix_end
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
+
+_log = Logger()
 
 
 class NotElectedError(KVError):
@@ -42,10 +46,9 @@ class Election(Contender):
 
         Raises:
             NotElectedError: the lease has expired.
-            ValueError: the election has no lease.
         """
-        if not self._lease_id:  # All candidates without a lease would share one key, so each would be the leader.
-            raise ValueError("a candidate needs a lease; use election(name, lease) or leading(name)")
+        if not self._lease_id:  # They share one key.
+            _log.warn("all candidates without a lease lead at once; use election(name, lease) or leading(name)")
         await self._acquire(as_bytes(value), NotElectedError)
         self._elected_revision = self.revision
         return True
@@ -55,10 +58,12 @@ class Election(Contender):
         """Change the leader's value without another election.
 
         Raises:
-            NotElectedError: this client is not the leader.
+            NotElectedError: this client is neither the leader nor waiting to become it.
         """
-        if not self.revision or self.revision != self._elected_revision or not await self._update(as_bytes(value)):
+        if not self.revision or not await self._update(as_bytes(value)):
             raise NotElectedError
+        if self.revision not in (0, self._elected_revision):
+            _log.warn("proclaim() has changed the value of {key!r}, which is not the leader yet", key=self.key)
 
     @returns_deferred
     async def resign(self) -> None:

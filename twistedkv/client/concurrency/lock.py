@@ -15,7 +15,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.client.awaitable import AwaitableDeferred, coroutine_function, returns_deferred
-from twistedkv.client.concurrency.callers import SEQUENCE, Caller
+from twistedkv.client.concurrency.callers import SEQUENCE, LockCaller
 from twistedkv.client.concurrency.contender import Contender
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.kv.txn import GrantedLease
@@ -40,14 +40,14 @@ class LockLostError(KVError):
 class _Acquisition:
     """One acquisition of a lock. A holder that acquires the lock again shares it, also through another object."""
 
-    caller: Caller
+    caller: LockCaller
     lock: Lock
     revision: int = 0  # It is 0 unless the lock is held.
-    blocks: set[Caller] = field(default_factory=set)
+    blocks: set[LockCaller] = field(default_factory=set)
     is_contested: bool = False  # Whether a task that a block has started has failed to acquire the lock.
     release_local: Callable[[], None] = field(init=False)
 
-    def belongs_to(self, block: Caller, lock: Lock) -> bool:
+    def belongs_to(self, block: LockCaller, lock: Lock) -> bool:
         if block in self.blocks:
             return self.caller.is_block or self.lock is lock
         # The block has released the lock early, but may have acquired it again.
@@ -82,7 +82,7 @@ class Lock(Contender):
         # Locks of one name on one lease have the same key, so the server cannot order them. A local lock does.
         self._local_group: object = lease_id
         self._last: _Acquisition | None = None
-        self._blocks: list[Caller] = []  # The open `with` blocks, oldest first.
+        self._blocks: list[LockCaller] = []  # The open `with` blocks, oldest first.
         self._failures = WeakKeyDictionary[object, int]()  # When each context's last `acquire` has failed, if it has.
         self._was_used = False
 
@@ -112,7 +112,7 @@ class Lock(Contender):
             TimeoutError: the lock was not acquired within ``timeout_s``.
             LockLostError: the lease has expired.
         """
-        return self._acquire_for(Caller(), timeout_s, blocking)
+        return self._acquire_for(LockCaller(), timeout_s, blocking)
 
     @coroutine_function
     def release(self) -> AwaitableDeferred[None]:
@@ -121,16 +121,16 @@ class Lock(Contender):
         Raises:
             RuntimeError: the caller's own :meth:`acquire` has failed, and another thread or task is the holder.
         """
-        return self._release_for(Caller())
+        return self._release_for(LockCaller())
 
     @coroutine_function
     def __aenter__(self) -> AwaitableDeferred[Lock]:
-        return cast(AwaitableDeferred[Lock], self._acquire_for(Caller(is_block=True)).addCallback(lambda _: self))
+        return cast(AwaitableDeferred[Lock], self._acquire_for(LockCaller(is_block=True)).addCallback(lambda _: self))
 
     @returns_deferred
     async def __aexit__(self, *exception: object) -> None:
         # A generator's block can end in another context. It counts as the oldest, so that no lock ends too early.
-        blocks = list(filter(Caller().is_within, self._blocks))[-1:] or self._blocks[:1]
+        blocks = list(filter(LockCaller().is_within, self._blocks))[-1:] or self._blocks[:1]
         held = self._acquisition
         is_own = held and all(held.belongs_to(block, self) for block in blocks)
         self._close(*blocks)
@@ -148,13 +148,13 @@ class Lock(Contender):
         """The acquisition that uses our key, through any object. It may be waiting, or deleting the key."""
         return cast("_Acquisition | None", self._channel.local_locks.owner(self._local_group, self._prefix))
 
-    def _close(self, *blocks: Caller) -> None:
+    def _close(self, *blocks: LockCaller) -> None:
         self._blocks = [block for block in self._blocks if block not in blocks]
         if self._last:
             self._last.blocks.difference_update(blocks)
 
     def _acquire_for(
-        self, caller: Caller, timeout_s: float | timedelta | None = None, blocking: bool = True
+        self, caller: LockCaller, timeout_s: float | timedelta | None = None, blocking: bool = True
     ) -> AwaitableDeferred[bool]:
         """Acquire the lock. The caller is an argument, because a coroutine that starts here has another context."""
         if isinstance(timeout_s, bool):  # The first argument of threading.Lock.acquire is `blocking`.
@@ -185,7 +185,7 @@ class Lock(Contender):
         return reply
 
     @returns_deferred
-    async def _take_within(self, caller: Caller, timeout_s: float, blocking: bool) -> bool:
+    async def _take_within(self, caller: LockCaller, timeout_s: float, blocking: bool) -> bool:
         wait = blocking and timeout_s > 0
         taking = defer.Deferred.fromCoroutine(self._take(caller, wait))
         if wait and timeout_s < inf:
@@ -197,7 +197,7 @@ class Lock(Contender):
             raise TimeoutError(f"the lock was not acquired within {timeout_s:g} s")
         return False
 
-    async def _take(self, caller: Caller, wait: bool) -> bool:
+    async def _take(self, caller: LockCaller, wait: bool) -> bool:
         held = self._acquisition or self._local_owner
         if held and held.revision and held.caller.context is caller.context and await self._can_reenter(held):
             if not wait:  # A try takes only a free lock, because the holder may have handed it to a worker.
@@ -241,7 +241,7 @@ class Lock(Contender):
         return bool(held.revision)
 
     @returns_deferred
-    async def _release_for(self, caller: Caller) -> None:
+    async def _release_for(self, caller: LockCaller) -> None:
         """DESIGN.md has the table of these cases."""
         held = self._acquisition if self._was_used else self._local_owner
         failure = self._failures.pop(caller.context, None)

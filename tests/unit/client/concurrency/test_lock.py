@@ -8,8 +8,6 @@ from math import inf
 from multiprocessing.pool import ThreadPool
 from threading import Thread
 
-from twisted.logger import LogLevel, capturedLogs
-
 from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client import Client, LockLostError
 from twistedkv.errors import LeaseNotFoundError
@@ -40,11 +38,8 @@ class LockCase(MemoryClusterCase):
         return bool(self.run_now(self.kv.txn([lock.held])))
 
     def warned(self, call, *arguments):
-        """Make a call that must log one warning."""
-        with capturedLogs() as events:
-            result = self.begin(call(*arguments))
-        self.assertEqual([event["name"] for event in events if event["log_level"] == LogLevel.warn], ["job"])
-        return result
+        with self.one_warning():
+            return self.begin(call(*arguments))
 
     def in_task(self, call):
         """Make a call in an asyncio task, which then ends."""
