@@ -170,7 +170,7 @@ class _Reader:
             encoded = ("key", "value")
             self.lacks_values = self.lacks_values is not False and "value" not in fields
         elif "flags" in fields:  # This is a record of Consul.
-            encoded, self.flags = ("value",), _flags(fields["flags"], item)
+            encoded, self.flags = ("value",), _flags(fields["flags"], item, self._warn)
         if encoded and self._is_encoded is None:  # People decode such records with jq, and keep the other fields.
             text = fields.get(encoded[0]) or ""
             if encoded == ("value",) and _is_ambiguous(text):
@@ -257,10 +257,11 @@ def _field(fields: dict[Any, Any], name: str, item: ParsedItem, is_encoded: bool
     return {name.lower(): written for name, _, written in members(item.source)}[name].encode()
 
 
-def _flags(value: object, item: ParsedItem) -> int:
+def _flags(value: object, item: ParsedItem, warn: Warn) -> int:
     text = str(value) if _is_set(value) else "0"
     if not re.fullmatch(r"[0-9]{1,20}", text) or int(text) > MAX_FLAGS:
-        raise RecordError(f"{item.where} has flags that are not a number from 0 to {MAX_FLAGS}")
+        warn(f"the flags of {item.where} are ignored, because they are not a number from 0 to {MAX_FLAGS}")
+        return 0
     return int(text)
 
 

@@ -15,6 +15,7 @@ from twistedkv.errors import (
     RequestTooLargeError,
     RPCError,
 )
+from twistedkv.keyspace.consulkeys import ATTRIBUTES
 from twistedkv.keyspace.plans import access, kinds
 from twistedkv.keyspace.plans.executor import TIMEOUT_S, PlanExecutor, PlanStoppedError, UncertainError
 from twistedkv.keyspace.plans.kinds import EVERYTHING, KeySelection, ValueEdit
@@ -65,6 +66,13 @@ class RefusalTests(PlanCase):
             self.assertLess(self.requests, 25)
             self.assertEqual((plan.count, omitted(plan)), (200, {OmissionReason.FORBIDDEN: [key]}))
             self.assertEqual(self.apply(plan).done, 200)
+
+    def test_import_without_the_permission_for_flags(self) -> None:
+        """The keys are imported with one warning, however many have flags."""
+        self.restrict()
+        keys = [b"a/%d" % number for number in range(access.MAX_FORBIDDEN + 1)]
+        plan = self.plan_import(*keys, *(ATTRIBUTES + key for key in keys))
+        self.assertEqual((plan.count, omitted(plan), plan.warning_count), (len(keys), {}, 1))
 
     def test_permitted_import_takes_few_requests(self) -> None:
         """The span of the keys is tried as a whole."""

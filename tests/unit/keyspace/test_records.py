@@ -68,7 +68,7 @@ class RecordTests(SynchronousTestCase):
             self.assertEqual(values(text), {"a/b": "25"}, text)
 
     def test_flags_of_consul(self) -> None:
-        """Flags become a key of their own, which follows the new name of its key."""
+        """Flags become a key of their own, which follows the new name of its key. Invalid ones get a warning."""
         records = [
             {"key": key, "flags": flags, "value": "MjU="} for key, flags in zip("abc", (2**64 - 1, 0, 7), strict=True)
         ]
@@ -77,7 +77,10 @@ class RecordTests(SynchronousTestCase):
         attributes = (b"consul/key-attributes/x/a", b'{"Flags":18446744073709551615}')
         self.assertEqual([(each.key, each.value) for each in pairs], [(b"x/a", b"25"), attributes, (b"x/b", b"25")])
         for flags in (2**64, -1, 1.5, "x", [1]):
-            self.assertRaises(RecordError, values, json.dumps([records[0] | {"flags": flags}]))
+            warnings: list[str] = []
+            file = io.BufferedReader(io.BytesIO(json.dumps([records[0] | {"flags": flags}]).encode()))
+            self.assertEqual([each.key for each in read_records(file, warn=warnings.append)], [b"a"])
+            self.assertEqual(len(warnings), 1)
 
     def test_words_that_are_valid_base64(self) -> None:
         """The first value of Consul that is not empty decides whether all are Base64. A doubt is an error."""

@@ -172,6 +172,7 @@ async def plan_import(
     numbers = await records.in_order(planner.pause, partial(planner.plan.warn, warning=_REPEATED))
     if scope is not None:
         await _plan_other_keys(planner, scope, records, numbers)
+    numbers = await _without_forbidden_flags(planner, records, numbers)
     remaining = iter(numbers)
     for _ in range(0, len(numbers), _IMPORT_KEYS):
         batch_numbers = list(islice(remaining, _IMPORT_KEYS))
@@ -323,6 +324,17 @@ class _Records:
     def _rest(self, number: int) -> tuple[bytes, int, int | None]:
         rest: tuple[bytes, int, int | None] = marshal.loads(self._rests.read(range(number, number + 1)))
         return rest
+
+
+async def _without_forbidden_flags(planner: Planner, records: _Records, numbers: Sequence[int]) -> Sequence[int]:
+    """Leave out Consul's flags with a warning if the user may write neither the first nor the last of them."""
+    start, end = (bisect_left(numbers, bound, key=records.key) for bound in prefix_range(ATTRIBUTES))
+    if 0 < end - start < len(numbers):
+        ends = {records.key(numbers[start]), records.key(numbers[end - 1])}
+        if await planner.probe.unwritable(list(ends)) == ends:
+            planner.plan.warn(min(ends), "you may not write this key, so Consul's flags are not imported")
+            return [*numbers[:start], *numbers[end:]]
+    return numbers
 
 
 async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Records, numbers: Sequence[int]) -> None:
