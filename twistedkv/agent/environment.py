@@ -20,7 +20,7 @@ from twistedkv.agent.retries import RetryReporter
 from twistedkv.agent.supervisor import SignalForwarder
 from twistedkv.agent.supervisor.restarts import RestartLock, RestartTiming, Supervisor
 from twistedkv.client.kv.rangereader import RangeReader
-from twistedkv.client.settings.tree import AmbiguousKeyError, SettingNode
+from twistedkv.client.settings.tree import SettingNode
 from twistedkv.client.transport.channel import Channel
 from twistedkv.commanderrors import CommandError
 from twistedkv.errors import KVError
@@ -119,8 +119,6 @@ def _with_json_lists(
     try:
         for name, child in SettingNode.of(prefix, pairs, revisions).children.items():
             yield from flatten(child, prefix + name.encode())
-    except AmbiguousKeyError as error:
-        raise CommandError(f"{printable(error.key.encode())}: {error.reason}") from None
     except RecursionError:
         raise CommandError(f"the keys below {printable(prefix)} are nested too deeply") from None
 
@@ -132,16 +130,19 @@ def _is_list(folder: SettingNode) -> bool:
         raise CommandError(f"the value of {shown} conflicts with the keys below it; delete either it or those keys")
     if folder.is_list_with_gaps:
         raise CommandError(f"{shown} may be a mapping or a list with gaps; store it as one JSON value")
-    return folder.json_type() is list
+    kind = folder.json_type()
+    if reason := folder.findings.warnings.get(folder.key):
+        raise CommandError(f"{shown}: {reason}")
+    return kind is list
 
 
 def _json_content(node: SettingNode) -> object:
     """The content of a list, or of one of its parts."""
     if not node.children:
-        try:
-            if node.json_type() is not str:
-                return node.untyped()
-        except AmbiguousKeyError:
+        if node.json_type() is not str:
+            content = node.untyped()
+            if node.key not in node.findings.warnings:
+                return content
             say(f"{node.key} may be a number, but is passed as a string; to choose, store its list as one JSON value")
         return _text(node)
     if not _is_list(node):

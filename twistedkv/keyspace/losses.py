@@ -40,7 +40,7 @@ class ImportLosses:
         if all(b"%d" % index in names for index in range(len(names))):
             self._add(_INDEXES, folder)
         for name in names:
-            # A leading slash remains visible as a double slash, so the mirror restores the name or refuses it.
+            # A leading slash remains visible as a double slash, so the mirror restores the name or warns of it.
             if not name or name.find(b"/") > 0:
                 self._add(_SLASHES, folder + name)
 

@@ -14,7 +14,7 @@ from twistedkv.client.kv.changes import Change
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.values import as_text
 from twistedkv.client.settings.schema import settings_reader
-from twistedkv.client.settings.tree import InvalidSettingsError, SettingNode
+from twistedkv.client.settings.tree import InvalidSettingsError, SettingFindings, SettingNode
 from twistedkv.client.transport.channel import Channel
 from twistedkv.pb.kv_pb2 import Event
 
@@ -50,6 +50,7 @@ class ValidatingMirror(Mirror, Generic[T]):
         super().__init__(channel, prefix, on_change)
         self._read = read
         self._problems: dict[str, str] = {}
+        self._findings = SettingFindings()  # Those of the last valid object.
         self._revisions: dict[bytes, int] = {}  # The revision of each key's last change.
 
     @property
@@ -59,7 +60,7 @@ class ValidatingMirror(Mirror, Generic[T]):
 
     def inherit(self, parent: Mirror) -> None:
         if isinstance(parent, ValidatingMirror) and parent._begun:
-            self._settings, self._problems = parent._settings, parent._problems
+            self._settings, self._problems, self._findings = parent._settings, parent._problems, parent._findings
         super().inherit(parent)
 
     async def _read_values(self, reader: RangeReader) -> dict[bytes, bytes]:
@@ -78,8 +79,9 @@ class ValidatingMirror(Mirror, Generic[T]):
     def _process(self, changes: list[Change]) -> list[Change]:
         if self._begun and not changes:
             return []
+        root = SettingNode.of(self._prefix, self._values, self._revisions)
         try:
-            settings = self._read(SettingNode.of(self._prefix, self._values, self._revisions))
+            settings = self._read(root)
         except InvalidSettingsError as error:
             if not self._begun:
                 raise
@@ -87,12 +89,22 @@ class ValidatingMirror(Mirror, Generic[T]):
             return []
         if self._problems:
             _log.info("the settings in {prefix!r} are valid again", prefix=as_text(self._prefix))
+        self._log_findings(root.findings)
         is_new = self._begun and settings != self._settings
         self._settings, self._problems = settings, {}
         if not is_new:
             return []
         first = changes[0]
         return [_SettingsChange(first.key, first.value, first.revision, first.previous, settings)]
+
+    def _log_findings(self, findings: SettingFindings) -> None:
+        """Log the warnings that the previous object did not have."""
+        new = {key: reason for key, reason in findings.warnings.items() if key not in self._findings.warnings}
+        for key in sorted((findings.mappings - findings.lists) & self._findings.lists):
+            new[key] = "this list has become a mapping; number its keys from 0, or declare it as a list"
+        for key, reason in new.items():
+            _log.warn("ambiguous setting {key!r}: {reason}", key=key, reason=reason)
+        self._findings = findings
 
     def _log_problems(self, problems: dict[str, str], changes: list[Change]) -> None:
         """Log the problems that are new, or whose key has another invalid value."""

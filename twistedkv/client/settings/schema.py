@@ -25,13 +25,14 @@ from typing import (
 )
 
 from twistedkv.client.settings.scalars import choices_of, plain_value, scalar_reader
-from twistedkv.client.settings.tree import AmbiguousKeyError, InvalidSettingsError, SettingNode, find_members
+from twistedkv.client.settings.tree import InvalidSettingsError, SettingNode, find_members
 
 T = TypeVar("T")
 Reader = Callable[[SettingNode], Any]
 
 _SEQUENCES: Final = {list: list, abc.Sequence: list, tuple: tuple, set: set, abc.Set: set, frozenset: frozenset}
 _MAPPINGS: Final = (dict, abc.Mapping)
+_MAX_ATTEMPTS: Final = 8  # After this many attempts to read a tree, all of it becomes lenient.
 _MIN_SECRET_LENGTH: Final = 6  # Shorter values are not redacted, because they also occur in messages by chance.
 
 
@@ -53,12 +54,28 @@ def settings_reader(kind: type[T]) -> Callable[[SettingNode], T]:
 
 
 def _read_root(read: Reader, root: SettingNode) -> Any:
+    """Apply the lenient rules to invalid keys, then to ever larger folders. Other keys keep their meaning."""
+    failures: list[dict[str, str]] = []
+    while True:
+        try:
+            return _read_once(read, root)
+        except InvalidSettingsError as error:
+            failures.append(error.problems)
+        first, last = failures[0], failures[-1]
+        if root.is_lenient:  # Keys that are valid by one set of rules are not the cause.
+            raise InvalidSettingsError({key: first[key] for key in first if key in last} or first)
+        for key in last:
+            root.findings.warn(key, "this does not fit the declared type, so it is ignored or read in another way")
+        nodes = map(root.last_strict_node, last) if last and len(failures) < _MAX_ATTEMPTS else [root]
+        for node in {node.key: node for node in nodes}.values():
+            node.make_lenient()
+
+
+def _read_once(read: Reader, root: SettingNode) -> Any:
     try:
         return read(root)
     except InvalidSettingsError:
         raise
-    except AmbiguousKeyError as error:
-        raise InvalidSettingsError({error.key: error.reason}) from None
     # No stored value may end a mirror, not even one that causes another error, such as a list in a set.
     except Exception as error:
         raise root.invalid(f"creating the object has raised {type(error).__name__}") from None
@@ -102,13 +119,14 @@ class _ReaderBuilder:
         """Prefer the type that the value has in JSON: ``80`` is not a string, and ``007`` is not a number."""
         has_parts = any(_has_parts(option) for option, _ in options)
         kinds = [_json_type(option) for option, _ in options]
+        read_in_order = self._union([read for _, read in options])
 
         @cache
         def reader_for(kind: type, is_stored: bool) -> Reader:
             if kind is int and int not in kinds:
                 kind = float
             if kind not in kinds:
-                return self._union([read for _, read in options])
+                return read_in_order
             if None not in kinds and (kind in (bool, int) or (kind is float and str in kinds)):
                 # pydantic would choose another type for the text.
                 return lambda node: int(node.text()) if kind is int else kind(cast(float, node.untyped()))
@@ -118,8 +136,15 @@ class _ReaderBuilder:
 
         def read(node: SettingNode) -> object:
             node = node if has_parts else node.as_leaf()
-            kind = node.json_type() if node.has_value or node.children or node.paths else dict
-            return reader_for(kind, node.stored is not None)(node)
+            if not node.is_lenient:
+                kind = node.json_type() if node.has_value or node.children or node.paths else dict
+                try:
+                    content = None if node.is_lenient else reader_for(kind, node.stored is not None)(node)
+                except InvalidSettingsError:
+                    if not node.is_lenient:
+                        raise
+            # Both steps above may have found an ambiguity.
+            return node.note_inferred(read_in_order(node) if node.is_lenient else content)
 
         return read
 
@@ -127,9 +152,11 @@ class _ReaderBuilder:
         """Return the reader for a mapping's names. It converts numbers, so that ``1`` and ``01`` are seen as equal."""
         options = get_args(annotation) if get_origin(annotation) in (Union, UnionType) else [annotation]
         if annotation in (int, float, bool):
-            return _ReaderBuilder().reader(annotation, where)
-        # A name is always a string in JSON, so its JSON type must not choose among the types of a union.
-        return self._union([self.reader(option, where) for option in options if option is not NoneType])
+            strict = _ReaderBuilder().reader(annotation, where)
+        else:  # A name is always a string in JSON, so its JSON type must not choose among the types of a union.
+            strict = self._union([self.reader(option, where) for option in options if option is not NoneType])
+        lenient = self.reader(annotation, where)
+        return lambda node: (lenient if node.is_lenient else strict)(node)
 
     def _scalar(self, annotation: Any, where: str) -> Reader:
         if (read := scalar_reader(annotation)) is None:
@@ -156,7 +183,7 @@ class _DataclassReader:
 
     def __call__(self, node: SettingNode, default: object = MISSING) -> object:
         """Read an instance. Missing keys keep the values of ``default``, if that is an instance."""
-        members = find_members(node.members(is_record=True), self._readers)
+        members = find_members(node.members(is_record=True), self._readers, is_lenient=node.is_lenient)
         values = _read_all(partial(self._field, node, members, name, default) for name in self._readers)
         try:
             return self._kind(**dict(zip(self._readers, values, strict=True)))
@@ -215,7 +242,7 @@ class _InputBuilder(_ReaderBuilder):
             return readers["root"]
 
         def read(node: SettingNode) -> dict[str, object]:
-            found = find_members(node.members(is_record=True), readers)
+            found = find_members(node.members(is_record=True), readers, is_lenient=node.is_lenient)
             found = {name: member for name, member in found.items() if member.has_value or _has_parts(types[name])}
             values = _read_all(partial(readers[name], member) for name, member in found.items())
             return _required_sections(kind) | dict(zip(found, values, strict=True))
@@ -255,9 +282,10 @@ def _read_mapping(read_name: Reader, read_value: Reader, is_nested: bool, node: 
     members = node.members(has_leaves=not is_nested)
     if is_nested:
         node.check_names()
-    names = _read_all(partial(read_name, SettingNode(member.key, decoded=name)) for name, member in members.items())
+        members = node.members() if node.is_lenient else members
+    names = _read_all(partial(read_name, member.part(name)) for name, member in members.items())
     if len(set(names)) < len(names):
-        raise AmbiguousKeyError(node.key, "two names are equal after their conversion to the declared type")
+        node.findings.warn(node.key, "two names are equal in the declared type, so only the last one is used")
     return dict(zip(names, _read_all(partial(read_value, member) for member in members.values()), strict=True))
 
 

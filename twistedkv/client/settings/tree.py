@@ -1,4 +1,9 @@
-"""The keys with a prefix as a tree. A list or an object may be one JSON value, or have a key for each of its parts."""
+"""The keys with a prefix as a tree. A list or an object may be one JSON value, or have a key for each of its parts.
+
+Keys that are ambiguous or do not fit their type are read by the *lenient* rules, with a warning: each slash separates
+names, keys replace what a JSON value has in their place, numbered keys are a list, and a union tries its types in
+order. These are the rules of release 1.1, so that its settings still load.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +12,6 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cache
-from itertools import pairwise
 from typing import Final
 
 from twistedkv.errors import Code, KVError
@@ -34,12 +38,16 @@ class InvalidSettingsError(KVError, ValueError):
         self.text = f"invalid settings: {reasons}"  # type: ignore[misc]
 
 
-class AmbiguousKeyError(Exception):
-    """A key has two possible meanings. Unlike after an invalid value, a union must not try its next type."""
+@dataclass(slots=True)
+class SettingFindings:
+    """What the readers of one tree have noticed, by key."""
 
-    def __init__(self, key: str, reason: str) -> None:
-        super().__init__(key, reason)
-        self.key, self.reason = key, reason
+    warnings: dict[str, str] = field(default_factory=dict)
+    lists: set[str] = field(default_factory=set)  # The keys that were read as a list without being declared as one.
+    mappings: set[str] = field(default_factory=set)  # The same for folders that were read as a mapping.
+
+    def warn(self, key: str, reason: str) -> None:
+        self.warnings.setdefault(key, reason)
 
 
 @dataclass(slots=True)
@@ -52,35 +60,38 @@ class SettingNode:
         revision: the revision of the key's last change; 0 if it is unknown.
         children: the next level of the tree. Repeated and final slashes are ignored.
         paths: each stored key at any depth below this one, by the exact rest of its name.
+        is_lenient: whether the lenient rules apply to this node and all below it. It then has no ``paths``.
     """
 
     key: str
+    findings: SettingFindings
     stored: bytes | None = None
     decoded: object = _NO_JSON
     revision: int = 0
     children: dict[str, SettingNode] = field(default_factory=dict)
     paths: dict[str, SettingNode] = field(default_factory=dict)
+    is_lenient: bool = False
 
     @classmethod
     def of(
         cls, prefix: bytes, values: Mapping[bytes, bytes], revisions: Mapping[bytes, int] | None = None
     ) -> SettingNode:
         """Return the root of the tree."""
-        root = cls(prefix.decode(errors="replace"))
+        root = cls(prefix.decode(errors="replace"), SettingFindings())
 
         @cache
         def ancestors(folder: str) -> list[tuple[SettingNode, int]]:
             """The nodes from the root to a folder, each with the position at which the rest of a path begins."""
             found = [(root, int(folder.startswith("/") and not prefix.endswith(b"/")))]
             for name in re.finditer("[^/]+", folder):
-                node = found[-1][0].children.setdefault(name[0], cls(root.key + folder[: name.end()]))
+                node = found[-1][0].children.setdefault(name[0], cls(root.key + folder[: name.end()], root.findings))
                 found.append((node, name.end() + 1))
             return found
 
         for key in sorted(values):
             path = key.removeprefix(prefix).decode(errors="replace")
             folder, slash, name = path.rpartition("/")
-            leaf = cls(root.key + path, values[key], revision=revisions[key] if revisions else 0)
+            leaf = cls(root.key + path, root.findings, values[key], revision=revisions[key] if revisions else 0)
             for node, start in ancestors(folder + slash) if path else ():
                 if name or leaf.stored or "//" in f"/{path[start:]}":  # Consul stores a folder as an empty key.
                     node.paths[path[start:]] = leaf
@@ -120,7 +131,41 @@ class SettingNode:
 
     def absent(self, name: str) -> SettingNode:
         """Return a node for a key below this one that does not exist."""
-        return SettingNode(f"{self.key.removesuffix('/')}/{name}" if self.key else name)
+        return SettingNode(f"{self.key.removesuffix('/')}/{name}" if self.key else name, self.findings)
+
+    def part(self, decoded: object) -> SettingNode:
+        """Return a node for a part of this key's JSON value, or for its name."""
+        return SettingNode(self.key, self.findings, None, decoded, self.revision, is_lenient=self.is_lenient)
+
+    def make_lenient(self) -> None:
+        nodes = [self]
+        for node in nodes:
+            if node.children:
+                node.decoded = _NO_JSON
+            node.is_lenient, node.paths = True, {}
+            nodes.extend(node.children.values())
+
+    def mark_ambiguous(self, reason: str) -> None:
+        if not self.is_lenient:
+            self.findings.warn(self.key, reason)
+            self.make_lenient()
+
+    def last_strict_node(self, key: str) -> SettingNode:
+        """Return the last node on the path to a key that is not lenient."""
+        node = self
+        for name in re.findall("[^/]+", key.removeprefix(self.key)):
+            if (child := node.children.get(name)) is None or child.is_lenient:
+                break
+            node = child
+        return node
+
+    def note_inferred(self, content: object) -> object:
+        """Note whether content of an undeclared type is a list or a mapping, and return it."""
+        if type(content) is list and (self.children or self.stored):
+            self.findings.lists.add(self.key)
+        elif type(content) is dict and self.children:
+            self.findings.mappings.add(self.key)
+        return content
 
     def text(self) -> str:
         """Return the value without the byte order mark and the final line breaks that editors add."""
@@ -150,14 +195,16 @@ class SettingNode:
             self._check_overrides(self.paths.values())
         if not isinstance(content, dict):
             raise self.invalid("expected a JSON object")
-        keys = {path: node.as_leaf() for path, node in self.paths.items()} if has_leaves else self.children
-        members = {name: SettingNode(self.key, None, part, self.revision) for name, part in content.items()} | keys
+        members = {name: self.part(part) for name, part in content.items()}
+        keys = {path: node.as_leaf() for path, node in self.paths.items()} if has_leaves else dict(self.children)
         for name in filter(keys.__contains__, content):
             if keys[name].has_value or content[name] is None:
                 self._check_overrides([keys[name], *keys[name].paths.values()])
-            else:
-                members[name] = replace(keys[name], decoded=content[name], revision=self.revision)
-        return members
+            elif not keys[name].is_lenient:
+                keys[name] = replace(keys[name], decoded=content[name], revision=self.revision)
+        if self.is_lenient:
+            return (members if self.has_value else {}) | self.children
+        return members | keys
 
     def items(self) -> list[SettingNode]:
         """Return the parts of a list: the keys with an index below this one, or else the items of its JSON value."""
@@ -167,7 +214,7 @@ class SettingNode:
         content = self._json()
         if not isinstance(content, list):
             raise self.invalid("expected a JSON array")
-        return [SettingNode(self.key, decoded=value) for value in content]
+        return [SettingNode(self.key, self.findings, decoded=value, is_lenient=self.is_lenient) for value in content]
 
     def json_type(self) -> type:
         """Return the type that the content has in JSON. Keys are a list if their names count from 0."""
@@ -182,32 +229,45 @@ class SettingNode:
 
     def untyped(self) -> object:
         """Return the content as a JSON value if it is one, and otherwise as text."""
-        if self.children or self.paths:
-            self.check_names()
-            if self.json_type() is list:
-                return [item.untyped() for item in self.items()]
-            if self.is_list_with_gaps:
-                raise AmbiguousKeyError(self.key, "this may be a mapping or a list with gaps; declare its type")
-            members = self.members() if self.has_value and isinstance(self._json(), dict) else self.children
-            return {name: child.untyped() for name, child in members.items()}
+        if (self.children or self.paths) and (parts := self._untyped_parts()) is not None:
+            return self.note_inferred(parts)
         content = self._json()
         if isinstance(content, float) and self.stored is not None and _NUMBER_OR_NAME.fullmatch(self.text()):
-            raise AmbiguousKeyError(self.key, "this may be a number or a string; declare it as float or as str")
-        return self.text() if content is _NO_JSON else content
+            self.mark_ambiguous("this may be a number or a string; declare it as float or as str")
+        return self.text() if content is _NO_JSON else self.note_inferred(content)
+
+    def _untyped_parts(self) -> list[object] | dict[str, object] | None:
+        """Return the content of the keys below this one, or None if they are all ignored."""
+        self.check_names()
+        members, is_list = self.children, False
+        if not self.is_lenient:
+            is_list = self.json_type() is list
+            if self.is_list_with_gaps:
+                self.mark_ambiguous("this is read as a list with gaps, but may be a mapping; declare its type")
+            if not is_list and self.has_value and isinstance(self._json(), dict):
+                members = self.members()
+        if self.is_lenient:  # Each of the steps above may have found an ambiguity.
+            if not self.children:
+                return None
+            members, is_list = self.children, all(map(str.isdecimal, self.children))
+        if is_list:
+            return [item.untyped() for item in self.items()]
+        return {name: member.untyped() for name, member in members.items()}
 
     def check_names(self) -> None:
-        """Refuse the keys whose names :attr:`children` does not preserve."""
-        for path, leaf in self.paths.items():
-            if not path or path.startswith("/"):
-                advice = f"store {self.key!r} as one JSON value, or declare a type such as dict[str, str]"
-                raise AmbiguousKeyError(leaf.key, f"a slash may belong to a name or separate two names; {advice}")
+        """Warn of the keys whose names :attr:`children` does not preserve."""
+        if lost := [leaf.key for path, leaf in self.paths.items() if not path or path.startswith("/")]:
+            advice = f"store {self.key!r} as one JSON value, or declare a type such as dict[str, str]"
+            for key in lost:
+                self.findings.warn(key, f"a slash is dropped that may belong to a name; {advice}")
+            self.make_lenient()
 
     def _check_overrides(self, keys: Collection[SettingNode]) -> None:
-        """Refuse keys below this one that would hide a newer value, or that replace only a part of a JSON array.
+        """Warn of keys below this one that hide a newer value, or that replace only a part of a JSON array.
 
         After an export and an import, all have one revision. Only an object or an empty value then counts as older.
         """
-        if not (keys and self.has_value):
+        if self.is_lenient or not (keys and self.has_value):
             return
         content = self._json()
         oldest = min((key for key in keys if key.has_value), key=lambda key: key.revision, default=self)
@@ -215,7 +275,7 @@ class SettingNode:
         is_partial = isinstance(content, list) and any(map(str.isdecimal, self.children)) and not self._covers(content)
         if oldest.revision < self.revision or is_tie or is_partial:
             reason = f"the value conflicts with keys such as {oldest.key!r}; delete either it or the keys below it"
-            raise AmbiguousKeyError(self.key, reason)
+            self.mark_ambiguous(reason)
 
     def _covers(self, content: object) -> bool:
         """Whether each part of a JSON value has a key below this one."""
@@ -242,17 +302,19 @@ class SettingNode:
             return _NO_JSON
 
 
-def find_members(members: Mapping[str, SettingNode], fields: Collection[str]) -> dict[str, SettingNode]:
+def find_members(
+    members: Mapping[str, SettingNode], fields: Collection[str], *, is_lenient: bool = False
+) -> dict[str, SettingNode]:
     """Return the member of each field that has one. It may be spelled like ``pool-size`` or ``POOL_SIZE``.
 
-    A member with the exact name of a field belongs only to that field.
+    A member with the exact name of a field belongs only to that field, unless the object is lenient.
     """
     found: dict[str, SettingNode] = {}
     others: dict[str, list[SettingNode]] = {}
     for name, member in members.items():
         if name in fields:
             found[name] = member
-        else:
+        if is_lenient or name not in fields:
             others.setdefault(_normalized(name), []).append(member)
     for name in fields if others else ():
         if similar := others.get(_normalized(name)):
@@ -264,10 +326,12 @@ def _choose_spelling(name: str, exact: SettingNode | None, similar: list[Setting
     """Different values in several spellings are ambiguous, unless the exact name was written last."""
     if exact and all(0 < other.revision < exact.revision for other in similar):
         return exact
-    for one, other in pairwise([*similar, exact] if exact else similar):
-        if (one.stored, one.decoded, one.paths) != (other.stored, other.decoded, other.paths):
-            raise AmbiguousKeyError(one.key, f"{other.key!r} also sets the field {name}; keep only one spelling")
-    return similar[0]
+    chosen = exact or similar[0]
+    content = chosen.stored, chosen.decoded, chosen.paths, chosen.children
+    ignored = [other for other in similar if (other.stored, other.decoded, other.paths, other.children) != content]
+    for other in ignored:
+        other.findings.warn(other.key, f"{chosen.key!r} sets the field {name} instead; keep only one spelling")
+    return chosen if ignored or chosen.is_lenient else similar[0]
 
 
 def _normalized(name: str) -> str:

@@ -13,6 +13,7 @@ from typing import Any
 
 import pydantic
 import yaml
+from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.commands.changes import ChangeCase
@@ -69,15 +70,17 @@ class RoundTripTests(SynchronousTestCase):
             export = (syntax.begin + syntax.between.join(map(syntax.write, pairs)) + syntax.end).encode()
             stored = {pair.key: pair.value for pair in read_records(io.BufferedReader(io.BytesIO(export)))}
             for kind in classes_with(annotation):
+                root = SettingNode.of(b"", stored, dict.fromkeys(stored, 2))
                 try:
-                    found = settings_reader(kind)(SettingNode.of(b"", stored, dict.fromkeys(stored, 2))).item
+                    found = settings_reader(kind)(root).item
                 except InvalidSettingsError as error:
                     self.assertIn("'item", str(error))
                     is_exact[False] += 1
                     continue
+                said = [*warnings, *root.findings.warnings]
                 if json.dumps(found, sort_keys=True) != json.dumps(value, sort_keys=True):
-                    self.assertIn("item", "".join(warnings), (value, annotation, found))
-                is_exact[not warnings] += 1
+                    self.assertIn("item", "".join(said), (value, annotation, found))
+                is_exact[not said] += 1
         self.assertGreater(is_exact[True], 1.5 * is_exact[False])
 
 
@@ -95,20 +98,18 @@ class SettingsTests(ChangeCase):
         return "".join(line for line in said.splitlines() if "tkv revert" not in line)
 
     def mirrored(self, annotation, prefix="s/"):
-        """The setting in a dataclass and in a model as JSON, which distinguishes 1 from True; None if it is refused."""
+        """The setting in a dataclass and in a model as JSON, which distinguishes 1 from True; None after a warning."""
         found = set()
         for kind in classes_with(annotation):
             mirror = Client.over(self.channel()).mirror_settings(prefix, kind)
 
             async def read(mirror=mirror):
-                try:
-                    async with mirror:
-                        return json.dumps(mirror.current.item, sort_keys=True, default=vars)
-                except InvalidSettingsError as error:
-                    self.assertIn(f"{prefix}item", str(error))
-                    return None
+                async with mirror:
+                    return json.dumps(mirror.current.item, sort_keys=True, default=vars)
 
-            found.add(self.run_now(read()))
+            with capturedLogs() as events:
+                content = self.run_now(read())
+            found.add(None if any(f"{prefix}item" in event.get("key", "") for event in events) else content)
         return found
 
     def test_written_values(self):
@@ -128,7 +129,7 @@ class SettingsTests(ChangeCase):
             self.load(value, f"{number}/")
             self.assertEqual(self.mirrored(annotation, f"{number}/"), {json.dumps(value, sort_keys=True)})
 
-    def test_ambiguous_values_are_refused(self):
+    def test_ambiguous_values_get_a_warning(self):
         for number, (annotation, value) in enumerate(
             [
                 (dict, {"version": "1.10"}),
@@ -142,7 +143,7 @@ class SettingsTests(ChangeCase):
             self.load(value, f"{number}/")
             self.assertEqual(self.mirrored(annotation, f"{number}/"), {None}, value)
 
-    def test_value_over_imported_keys_is_refused(self):
+    def test_value_over_imported_keys_gets_a_warning(self):
         for number, (annotation, old, new) in enumerate(
             [
                 (list[str], ["a"], '["b"]'),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, make_dataclass
-from typing import assert_type
+from typing import Any, assert_type
 
 from twisted.logger import LogLevel, capturedLogs, formatEvent
 
@@ -65,6 +65,32 @@ class SettingsMirrorTests(MemoryClusterCase):
         self.run_now(self.kv.delete("s/hosts/0"))
         self.cluster.advance(1)
         self.assertEqual(settings.current.hosts, ["new"])
+
+    def follow(self, annotation: Any) -> Any:
+        settings = self.kv.mirror_settings("s/", make_dataclass("One", [("x", annotation)]))
+        self.run_now(settings.__aenter__())
+        self.addCleanup(lambda: self.run_now(settings.__aexit__()))
+        return settings
+
+    def test_ambiguous_key_is_logged_once_without_its_value(self) -> None:
+        self.put(x="19.90")
+        with capturedLogs() as events:
+            settings = self.follow(Any)
+            self.put(other="1")
+            self.put(x="29.90")
+        (warning,) = [formatEvent(event) for event in events if event["log_level"] == LogLevel.warn]
+        self.assertIn("s/x", warning)
+        self.assertNotIn("9.9", warning)
+        self.assertEqual(settings.current.x, 29.9)
+
+    def test_list_that_becomes_a_mapping_is_logged_once(self) -> None:
+        self.put(**{"x/0": "a", "x/1": "b"})
+        mirrors = [self.follow(kind) for kind in (Any, list[str] | dict[str, str], list[str] | str)]
+        with capturedLogs() as events:
+            self.run_now(self.kv.delete("s/x/0"))
+            self.put(**{"x/1": "c"})
+        self.assertEqual([each.current.x for each in mirrors], [{"1": "c"}, {"1": "c"}, ["c"]])
+        self.assertEqual([event["key"] for event in events if event["log_level"] == LogLevel.warn], ["s/x"] * 2)
 
     def test_last_valid_object(self) -> None:
         """The last valid object stays, even if nobody has read it. Each problem is logged once with its key."""

@@ -152,6 +152,39 @@ class SchemaTests(SynchronousTestCase):
         expected = Shop(Database("h", 7), Database("replica", 9), Shop(Database("p")), tags=list(map(str, range(11))))
         self.assertEqual([read(Shop, values, prefix) for prefix in ("s/", "s")], [expected] * 2)
 
+    def test_ambiguous_keys(self):
+        """Written in this order, keys have the result of release 1.1 and one warning. Other fields are unaffected."""
+        for annotation, values, expected, key in [
+            (dict[str, Any], {"x/price": "19.90"}, {"price": 19.9}, "x/price"),
+            (str | float, {"x": "1.10"}, "1.10", "x"),
+            (dict[str, bool], {"x/beta": "true", "x/beta/owner": "me"}, {"beta": True}, "x/beta/owner"),
+            (dict[str, int], {"x/": "note", "x/a": "1"}, {"a": 1}, "x/"),
+            (dict[int, str], {"x/1": "a", "x/1/note": "b"}, {1: "a"}, "x/1/note"),
+            (dict[int, str], {"x/1": "a", "x/01": "b"}, {1: "a"}, "x"),
+            (Any, {"x/0": "a", "x/2": "b"}, ["a", "b"], "x"),
+            (Any, {"x//api": "a"}, {"api": "a"}, "x//api"),
+            (Any, {"x/a": "1", "x": '{"b": 2}'}, {"a": 1}, "x"),
+            (dict[str, int], {"x/a": "1", "x": '{"a": 2, "b": 2}'}, {"a": 1, "b": 2}, "x"),
+            (list[int], {"x/0": "1", "x": "[2]"}, [1], "x"),
+            (list[int], {"x": "[1, 2]", "x/1": "3"}, [3], "x"),
+            (int, {"x": "1", "X": "2"}, 1, "X"),
+        ]:
+            stored = {name.encode(): value.encode() for name, value in values.items()} | {b"y/404": b"a"}
+            model = pydantic.create_model("Two", x=(annotation, ...), y=(Any, ...))
+            for kind in make_dataclass("Two", [("x", annotation), ("y", Any)]), model:
+                root = SettingNode.of(b"", stored, {name: revision for revision, name in enumerate(stored, 1)})
+                found = settings_reader(kind)(root)
+                self.assertEqual((found.x, found.y, list(root.findings.warnings)), (expected, {"404": "a"}, [key]))
+
+    def test_error_names_only_the_invalid_key(self):
+        for kind in classes_with(dict[str, int]):
+            for valid in {"x/a": "1", "x/a/note": "text"}, {"x/text/html": "1"}:
+                self.assertEqual(list(self.problems(kind, valid | {"x/typo": "one"})), ["s/x/typo"])
+
+    def test_ambiguous_union_tries_its_other_types(self):
+        kind = make_dataclass("Two", [("x", list[int] | dict[str, list]), ("y", str | int)])
+        self.assertEqual(read(kind, {"x/0": "1", "x//a": "[]", "y": "80"}), kind([1], 80))
+
     def test_all_problems(self):
         """The error has every invalid key as it is spelled in the cluster."""
         self.assertEqual(set(self.problems(Shop, {"db/pool-size": "x"})), {"s/db/host", "s/db/pool-size"})
