@@ -22,7 +22,7 @@ _PAGE: Final = (ROOT / "docs" / "limits.md").read_text()
 _TABLE: Final = re.compile(r"^\|[^|]*\| Limit \|.*\n((?:\|.*\n)+)", re.MULTILINE)
 _LIMIT_CELL: Final = re.compile(r"^\|[^|]*\|([^|]*)\|", re.MULTILINE)
 _FIGURE: Final = re.compile(
-    r"(?P<number>\d+(?:,\d{3})*)(?: (?P<unit>[KMG]iB|hours|minutes))?(?:<!-- (?P<name>[\w.]+) -->)?"
+    r"(?P<number>\d+(?:,\d{3})*(?:\.\d+)?)(?: (?P<unit>[KMG]iB|hours|minutes))?(?:<!-- (?P<name>[\w.]+) -->)?"
 )
 _UNITS: Final = {None: 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "hours": 3600, "minutes": 60}
 
@@ -49,7 +49,7 @@ class LimitsPageTests(SynchronousTestCase):
         """A limit that is changed, renamed or removed must be changed in the manual, too."""
         wrong = []
         for figure in _FIGURE.finditer(_PAGE):
-            documented = int(figure["number"].replace(",", "")) * _UNITS[figure["unit"]]
+            documented = float(figure["number"].replace(",", "")) * _UNITS[figure["unit"]]
             if figure["name"] and documented != _value_of(figure["name"]):
                 wrong.append(f"{figure[0]} is {_value_of(figure['name'])}")
         self.assertEqual(wrong, [])

@@ -1,10 +1,12 @@
 """The parameter ``filter``. tests/system/cli/test_consul_nodes.py compares its results with Consul's."""
 
+import itertools
 from urllib.parse import quote
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.discovery.registeringagent import PASSING, TTL, RegistrationCase
+from twistedkv.agent.http.consul import filters
 from twistedkv.agent.http.consul.filters import MAX_FILTER_DEPTH, MAX_FILTER_LENGTH, Subject, parse_filter
 from twistedkv.agent.http.consul.query import ConsulRequestError
 from twistedkv.agent.http.consul.records import EncodedElement
@@ -100,6 +102,16 @@ class LimitTests(SynchronousTestCase):
 
     def test_pattern_does_not_backtrack(self):
         self.assertEqual(at_once(self.select("ID matches `^(a+)+$`", b"a" * 500 + b"!")), [])
+
+    def test_exponential_backtracking_is_an_error(self):
+        self.assertRaises(ConsulRequestError, at_once, self.select("ID matches `^(a|aa)+$`", b"a" * 100 + b"!"))
+
+    def test_time_of_matches_adds_up(self):
+        """Slow matches end a slice, and too many of them fail, in one element or in one request."""
+        self.patch(filters, "thread_time", itertools.count(step=filters.MAX_ELEMENT_MATCH_S / 2).__next__)
+        self.assertEqual(len(list(self.select("ID matches b", *[b"a"] * 10))), 10)
+        self.assertRaises(ConsulRequestError, at_once, self.select("ID matches b", *[b"a"] * 100))
+        self.assertRaises(ConsulRequestError, at_once, self.select(" or ".join(["ID matches b"] * 4), b"a"))
 
     def test_expensive_element_is_an_error(self):
         self.assertRaises(ConsulRequestError, at_once, self.select("ID matches `[ab]*a[ab]{900}c`", b"a" * 100_000))

@@ -3,7 +3,7 @@
 ``resource`` is ``/v1/``, ``query`` parses the parameters of a request, and ``access`` checks the caller.
 
 For the catalog, ``records`` has Consul's JSON for one node or instance, ``answers`` keeps the encoded lists and
-their indexes, and ``filters`` evaluates the parameter ``filter``.
+their indexes, and ``filters`` evaluates the parameter ``filter``, whose regular expressions ``patterns`` compiles.
 
 For registration, ``agentroutes`` has the routes, and ``definitions`` parses their bodies with ``jsonobject``.
 ``registry`` keeps the instances registered through ``nodekeys``, and stores their definitions through ``pending``.

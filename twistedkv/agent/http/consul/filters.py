@@ -16,22 +16,27 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from functools import lru_cache
+from time import thread_time
 from typing import Any, Final, NoReturn
 from weakref import WeakKeyDictionary
 
 import orjson
-import re2
 
+from twistedkv.agent.http.consul.patterns import compile_pattern
 from twistedkv.agent.http.consul.query import ConsulRequestError
 from twistedkv.agent.http.consul.records import EncodedElement
 from twistedkv.scheduling.slices import Steps
 
 MAX_FILTER_LENGTH: Final = 4096
 MAX_FILTER_DEPTH: Final = 32
-MAX_PROGRAM_SIZE: Final = 10_000  # The most instructions of RE2 in all regular expressions of a filter.
-# The most work for one element. A unit is an instruction of RE2 for one character, which takes up to 10 ns.
+MAX_PROGRAM_SIZE: Final = 10_000  # The size of all patterns of a filter, with their repetitions expanded.
+# The most work for one element. A unit compares one character with one part of a pattern, in about 10 ns.
 MAX_ELEMENT_COST: Final = 5_000_000
+# The work of backtracking is not known in advance, so patterns also have limits in CPU time.
+MAX_ELEMENT_MATCH_S: Final = 0.1
+MAX_REQUEST_MATCH_S: Final = 2
 
+_SLICE_MATCH_S: Final = 0.005
 _SLICE_COST: Final = 500_000
 _COMPARISON_COST: Final = 100
 _CACHED_FILTERS: Final = 64
@@ -78,6 +83,8 @@ class _Evaluation:
 
     fields: Mapping[str, Any]
     cost: int
+    max_match_s: float
+    match_s: float = 0
 
     def charge(self, cost: int) -> None:
         self.cost += cost
@@ -99,16 +106,19 @@ class FilterExpression:
     def select(self, elements: Sequence[EncodedElement]) -> Steps[list[EncodedElement]]:
         """The elements for which the expression holds. Raises ConsulRequestError."""
         selected, cost = [], 0
+        match_s = slice_start_s = 0.0
         for element in elements:
             result = self._results.get(element)
             if result is None:
-                evaluation = _Evaluation(orjson.loads(element.encoded), cost=len(element.encoded))
+                max_match_s = min(MAX_ELEMENT_MATCH_S, MAX_REQUEST_MATCH_S - match_s)
+                evaluation = _Evaluation(orjson.loads(element.encoded), len(element.encoded), max_match_s)
                 result = self._results[element] = self._condition(evaluation)
                 cost += evaluation.cost
+                match_s += evaluation.match_s
             if result:
                 selected.append(element)
-            if cost >= _SLICE_COST:
-                cost = 0
+            if cost >= _SLICE_COST or match_s - slice_start_s >= _SLICE_MATCH_S:
+                cost, slice_start_s = 0, match_s
                 yield
         return selected
 
@@ -217,20 +227,22 @@ class _Parser:
         raise ValueError(f"the operator {operator} does not apply to {selector}")
 
     def _matches(self, pattern: str) -> _Test:
-        options = re2.Options()
-        options.log_errors, options.never_capture, options.max_mem = False, True, 512 << 10
-        try:
-            compiled = re2.compile(pattern.encode(), options)
-        except re2.error as error:
-            raise ValueError(f"the pattern is not valid: {error.args[0].decode(errors='replace')}") from None
-        self._program_size += compiled.programsize
-        if self._program_size > MAX_PROGRAM_SIZE:
-            raise ValueError("its patterns are too large")
+        compiled, size = compile_pattern(pattern, MAX_PROGRAM_SIZE - self._program_size)
+        self._program_size += size
 
         def matches(found: str | None, evaluation: _Evaluation) -> bool:
-            text = (found or "").encode()
-            evaluation.charge(10 * _COMPARISON_COST + compiled.programsize * len(text))
-            return compiled.search(text) is not None
+            text = found or ""
+            evaluation.charge(10 * _COMPARISON_COST + size * len(text))
+            while (timeout_s := evaluation.max_match_s - evaluation.match_s) > 0:
+                start_s = thread_time()
+                try:
+                    return compiled.search(text, concurrent=False, timeout=timeout_s) is not None
+                except TimeoutError:
+                    continue  # The timeout may also count time in which this thread did not run.
+                finally:
+                    evaluation.match_s += thread_time() - start_s
+            advice = "begin it with ^, and avoid repetitions that can match the same text"
+            raise ConsulRequestError(f"The filter's pattern `{pattern}` takes too long: {advice}")
 
         return matches
 
