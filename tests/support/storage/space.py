@@ -112,7 +112,7 @@ class FullDatabase(OnDatabase):
             self.ask(pb.CompactionRequest(revision=revision, physical=True))
 
     def test_another_transaction_stops_no_writes(self):
-        """Writes go on during and after the transaction. Doctor names it, and so does a failed defragmentation."""
+        """Writes go on during and after the transaction. Doctor names it, and so does the log of a defragmentation."""
         self.start_member()
         reader, name = self.begin_snapshot()
         self.churn(6)
@@ -122,9 +122,9 @@ class FullDatabase(OnDatabase):
         self.grpc = self.client(self.member)
         self.churn(1)
         if self.rebuild_keeps_dead_rows:
-            ended = self.tkv("defrag")
-            self.assertEqual(ended.status, 1)
-            self.assertIn(name, ended.stderr.decode())
+            logged = self.member.log_bytes()
+            self.assertEqual(self.tkv("defrag").status, 0)
+            until("the warning is logged", lambda: name in self.member.log_since(logged))
             reader.rollback()
             self.churn(1)
         self.assertEqual(self.tkv("defrag").status, 0)

@@ -71,13 +71,23 @@ def defrag(data_dir: str | None, storage: str, storage_password_command: str) ->
     The time grows with the database, so there is no timeout unless you set --command-timeout.
     """
     if data_dir is not None:
+        from twisted.logger import LogEvent, LogLevel, formatEvent, globalLogPublisher
+
         from twistedkv.app.data.offline import defragment
         from twistedkv.cli.admin.snapshot import file_errors
         from twistedkv.config.load import load_config
 
-        with file_errors():
-            options = {"storage": storage, "storage-password-command": storage_password_command}
-            defragment(load_config({"data-dir": data_dir, **options}, {}))
+        def print_warning(event: LogEvent) -> None:
+            if event["log_level"] is LogLevel.warn:
+                click.echo(f"Warning: {formatEvent(event)}", err=True)
+
+        globalLogPublisher.addObserver(print_warning)  # type: ignore[arg-type]
+        try:
+            with file_errors():
+                options = {"storage": storage, "storage-password-command": storage_password_command}
+                defragment(load_config({"data-dir": data_dir, **options}, {}))
+        finally:
+            globalLogPublisher.removeObserver(print_warning)  # type: ignore[arg-type]
         return
 
     async def defragment_each(channel: Channel) -> bool:

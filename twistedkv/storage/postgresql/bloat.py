@@ -5,13 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 from sqlalchemy import ColumnElement, Connection, func
+from twisted.logger import Logger
 
 from twistedkv.gocompat.sizes import size_text
-from twistedkv.storage.backend import BackendError, Size
+from twistedkv.storage.backend import Size
 from twistedkv.storage.sql.dialect import ROW_BYTES, constant
 from twistedkv.storage.sql.schema import dialect_of
 
-# Without dead rows, tables may be larger than their estimate by this factor, plus the size of empty tables.
+# Without dead rows, most tables exceed their estimate by less than this factor, plus the size of empty tables.
 _MAX_FACTOR: Final = 1.5
 _EMPTY_BYTES: Final = 1 << 20
 
@@ -29,6 +30,8 @@ _OLDEST: Final = """SELECT holder FROM (
     FROM pg_prepared_xacts
 ) AS holders (age, write_age, holder) WHERE age > 0 ORDER BY age DESC, write_age DESC NULLS LAST LIMIT 1"""
 
+_log = Logger()
+
 
 def row_bytes(*columns: ColumnElement[bytes]) -> ColumnElement[int]:
     """The approximate space of a row, after compression. This reads no value that is stored outside of its row."""
@@ -36,12 +39,14 @@ def row_bytes(*columns: ColumnElement[bytes]) -> ColumnElement[int]:
 
 
 def check_defragmented(connection: Connection, size: Size) -> None:
-    """Raise BackendError if VACUUM FULL has copied many dead rows, which it does without a warning."""
+    """Warn if VACUUM FULL may have copied many dead rows, which it does silently."""
     if size.total > _MAX_FACTOR * size.in_use + _EMPTY_BYTES and (oldest := oldest_transaction(connection)):
-        dead = size_text(size.total - size.in_use)
-        raise BackendError(
-            f"{dialect_of(connection).display_url}: could not free about {dead} of dead rows, which "
-            f"{oldest} may still read; they do not count against the quota. Try again when that transaction has ended"
+        _log.warn(
+            "{database} is about {excess} larger than estimated after its defragmentation. If rows were compacted "
+            "recently, {oldest} may be keeping them; in that case, defragment again when it has ended",
+            database=dialect_of(connection).display_url,
+            excess=size_text(size.total - size.in_use),
+            oldest=oldest,
         )
 
 

@@ -414,7 +414,7 @@ class Dialect(ABC):
         return True
 
     def check_defragmented(self, connection: Connection, size: Size) -> None:  # noqa: B027 - it is optional
-        """With :attr:`keeps_dead_rows`, raise BackendError if :meth:`defragment` has had to keep many of them."""
+        """With :attr:`keeps_dead_rows`, log a warning if :meth:`defragment` may have kept many of them."""
 
     def row_bytes(self, *columns: ColumnElement[bytes]) -> ColumnElement[int]:
         """With :attr:`keeps_dead_rows`, the approximate space of a row with these binary columns."""

@@ -63,6 +63,8 @@ CHECKPOINT_BYTES = 4 * 1024 * 1024
 WAL_LIMIT_BYTES = 32 * 1024 * 1024  # The -wal file is truncated to this size after a huge transaction.
 # This much disk space must be free beyond the -wal file's size, which is enough for two large transactions.
 ROOM_BYTES = 256 * 1024 * 1024
+REPACK_ROOM_BYTES = 16 * 1024 * 1024  # Repacking can add this much to the -wal file before a checkpoint.
+READER_WAIT_S = 2.0  # How long a defragmentation waits for readers. etcdctl gives up after 5 seconds.
 BUSY_TIMEOUT_S = 5.0  # How long to wait for another program's write.
 # These bytes of the -shm file are the read locks: https://www.sqlite.org/walformat.html#locks
 READ_LOCKS = range(123, 128)
@@ -132,7 +134,7 @@ class SQLite(SeekingDialect):
         self._sync_failed = False
         self._is_vacuumed = False  # Whether erase() has run VACUUM, and now only waits for readers.
         self._repacker = Repacker()
-        self._lock_retry = LockRetry()
+        self._lock_retry = LockRetry(READER_WAIT_S)
 
     def engine(self) -> Engine:
         """Like :meth:`Dialect.engine`. The lock is held until the engine is disposed.
@@ -338,13 +340,16 @@ class SQLite(SeekingDialect):
         # Free pages are released first, because the disk may be full.
         if self._lock_retry.is_pausing() or not self._release_pages(connection):
             return False
-        with self.transaction(connection):
-            # Without a compaction, no rows were deleted.
-            if read_position(self, connection) and self._repacker.step(connection):
-                return False
+        if could_repack := self._can_repack():
+            with self.transaction(connection):
+                # Without a compaction, no rows were deleted.
+                if read_position(self, connection) and self._repacker.step(connection):
+                    return False
         # The file only gets shorter when the -wal file is copied to it, which readers can delay.
         with self._outside_transaction(connection):
             self._checkpoint(connection, "TRUNCATE")
+        if not could_repack and self._can_repack():
+            return False
         kept_bytes = os.path.getsize(self._path) + self._wal_bytes() - self.stored_bytes(connection)
         is_blocked = kept_bytes > CHECKPOINT_BYTES
         if is_blocked and self._lock_retry.note_in_use():
@@ -352,8 +357,19 @@ class SQLite(SeekingDialect):
         self._repacker = Repacker()
         self._lock_retry.reset()
         if is_blocked:
-            raise BackendError(f"{self.display_url}: could not free {kept_bytes >> 20} MB, because {self._obstacle()}")
+            _log.warn(
+                "the defragmentation of {database} could not free {size} MB, because {reason}",
+                database=self._path,
+                size=kept_bytes >> 20,
+                reason=self._obstacle(),
+            )
+        elif not could_repack:
+            _log.warn("the disk is too full to free the space between the rows of {database}", database=self._path)
         return True
+
+    def _can_repack(self) -> bool:
+        """Whether the -wal file may grow. While a reader keeps it from being reused, it could fill the disk."""
+        return self._wal_bytes() <= WAL_LIMIT_BYTES and self._free_bytes() >= REPACK_ROOM_BYTES
 
     def _release_pages(self, connection: Connection) -> bool:
         """Move some pages from the end of the file to free ones. Returns whether no free page is left."""

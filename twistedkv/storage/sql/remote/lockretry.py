@@ -17,7 +17,8 @@ STEP_S: Final = 0.02  # A step without an attempt takes this long, because its c
 class LockRetry:
     """Decides when to try a locked table again, and when to give up. The member does other work between the steps."""
 
-    def __init__(self) -> None:
+    def __init__(self, timeout_s: float | None = None) -> None:
+        self._timeout_s = timeout_s
         self._first_s: float | None = None  # When the first and the last attempt found the table in use.
         self._last_s = 0.0
 
@@ -35,7 +36,7 @@ class LockRetry:
         if self._first_s is None or now_s - self._last_s > PAUSE_S + TIMEOUT_S:
             self._first_s = now_s
         self._last_s = now_s
-        if now_s - self._first_s < TIMEOUT_S:
+        if now_s - self._first_s < (TIMEOUT_S if self._timeout_s is None else self._timeout_s):
             return True
         self.reset()
         return False
