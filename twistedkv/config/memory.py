@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import product
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -14,6 +14,7 @@ FULL_BUFFERS_BYTES: Final = 2 << 30  # Under a lower limit, buffers shrink in pr
 
 _MIN_CACHE_BYTES: Final = 1 << 20
 _NO_LIMIT: Final = 1 << 62  # Without a limit, cgroup v1 and macOS report a number near 2**63.
+_STATUS_LINES: Final = {"ulimit -v": b"VmSize:", "ulimit -d": b"VmData:"}  # What each limits, in /proc/self/status.
 
 
 class _Controller(NamedTuple):
@@ -30,6 +31,10 @@ class _Cgroup(NamedTuple):
     controller: _Controller
     limit_bytes: int
 
+    def used_bytes(self) -> int:
+        used = _numbers_in(self.path / "memory.stat")
+        return sum(used.get(name, 0) for name in self.controller.used)
+
 
 _CONTROLLERS: Final = (
     _Controller("", "sys/fs/cgroup", "memory.max", ("anon", "shmem")),
@@ -39,10 +44,14 @@ _CONTROLLERS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class MemoryLimit:
-    """The most memory that this process may use, and how a member divides it. It is false if there is no limit."""
+    """The most memory that this process may use, and how a member divides it. It is false if there is no limit.
+
+    The shares assume that all buffers are full, so a request beyond its share may still fit; see :meth:`has_room`.
+    """
 
     size_bytes: int = _NO_LIMIT
-    source: str = ""  # What sets the limit, for messages.
+    source: str = ""  # What sets the limit.
+    cgroup: _Cgroup | None = field(default=None, compare=False)
 
     def __bool__(self) -> bool:
         return self.size_bytes < _NO_LIMIT
@@ -52,7 +61,7 @@ class MemoryLimit:
 
     @property
     def max_key_bytes(self) -> int:
-        """The memory for keys, beyond which a member cannot work even without a value cache."""
+        """The memory for keys, beyond which a busy member may not fit even without a value cache."""
         return max(self.size_bytes - BASE_BYTES, self.size_bytes // 4)
 
     @property
@@ -61,14 +70,28 @@ class MemoryLimit:
         return self.size_bytes // 4
 
     @property
-    def max_write_bytes(self) -> int:
-        """The size of all writes without an answer. Each of them is in memory two to four times."""
-        return self.size_bytes // 16
-
-    @property
     def max_read_bytes(self) -> int:
         """The memory for one read: its response, and the keys and cached values of its range."""
         return max((self.size_bytes - BASE_BYTES) * 3 // 4, self.size_bytes // 8)
+
+    def free_bytes(self) -> int:
+        """Measure how much of the limit is unused now. Where that is impossible, only the member's base counts."""
+        used_bytes = BASE_BYTES
+        with suppress(OSError, ValueError, KeyError):
+            if self.cgroup is not None:
+                used_bytes = self.cgroup.used_bytes()
+            else:
+                words = Path("/proc/self/status").read_bytes().split()
+                used_bytes = int(words[words.index(_STATUS_LINES[self.source]) + 1]) << 10
+        return max(self.size_bytes - used_bytes, 0)
+
+    def has_room(self, size_bytes: int) -> bool:
+        """Whether this much can be allocated now, with a fifth of the free memory left for other work."""
+        return size_bytes <= self.free_bytes() * 4 // 5
+
+    def admits_writes(self, size_bytes: int) -> bool:
+        """Whether writes of this size may be pending. Beyond a sixteenth of the limit, two more copies must fit."""
+        return size_bytes <= self.size_bytes // 16 or self.has_room(2 * size_bytes)
 
     def cache_bytes(self, key_bytes: int) -> int:
         """The room for cached values beside keys that take ``key_bytes``.
@@ -92,7 +115,7 @@ def read_memory_limit(root: Path = Path("/")) -> MemoryLimit:
     """The lowest limit of this process, its cgroup, and the parents of that cgroup."""
     import resource  # Windows lacks it, but must get as far as the message that a member cannot run there.
 
-    limits = [UNLIMITED, *(MemoryLimit(cgroup.limit_bytes, "cgroup") for cgroup in _limited_cgroups(root))]
+    limits = [UNLIMITED, *(MemoryLimit(cgroup.limit_bytes, "cgroup", cgroup) for cgroup in _limited_cgroups(root))]
     for kind, source in ((resource.RLIMIT_AS, "ulimit -v"), (resource.RLIMIT_DATA, "ulimit -d")):
         soft_bytes, _ = resource.getrlimit(kind)
         if soft_bytes > 0:  # On Linux, RLIM_INFINITY is -1.
@@ -105,10 +128,9 @@ def free_memory_bytes(root: Path = Path("/")) -> int | None:
     found = []
     with suppress(OSError, ValueError, KeyError):
         found.append(_numbers_in(root / "proc/meminfo")["MemAvailable:"] * 1024)
-    for path, controller, limit_bytes in _limited_cgroups(root):
+    for cgroup in _limited_cgroups(root):
         with suppress(OSError, ValueError):
-            used = _numbers_in(path / "memory.stat")
-            found.append(limit_bytes - sum(used.get(name, 0) for name in controller.used))
+            found.append(cgroup.limit_bytes - cgroup.used_bytes())
     return min(found, default=None)
 
 

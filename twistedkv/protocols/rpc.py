@@ -137,6 +137,11 @@ class Call:
         """End a unary call or client stream with one message and status OK."""
         raise NotImplementedError
 
+    @property
+    def is_json(self) -> bool:
+        """Whether the transport converts the response to JSON, which takes more memory."""
+        return False
+
     def reply_parts(self, parts: Sequence[bytes]) -> None:
         """Like :meth:`reply`, for a large message that is the concatenation of ``parts``.
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain, compress, repeat
 from typing import Any, Final
@@ -33,6 +34,7 @@ from twistedkv.storage.backend import SUB_BITS, SUB_MASK
 from twistedkv.storage.mvcc.chunks import LEASE, REVISION, EvictedValue, pieces, split
 from twistedkv.storage.mvcc.fetching import pair_of
 from twistedkv.storage.mvcc.ranges import FIELDS, column_of, has_filter
+from twistedkv.storage.mvcc.sizes import count_response
 from twistedkv.storage.mvcc.store import FEW_KEYS, Store
 
 # The most keys that one transaction may delete. The other half of the sub revisions is left for its puts.
@@ -173,6 +175,30 @@ class RequestExecutor:
     def _frozen_txn(self, txn: Transaction) -> Steps[ApplyResult]:
         executor = RequestExecutor(self.store.frozen(ranges_read(txn)), self.lessor, self.counts)
         return (yield from executor.txn(txn))
+
+    def response_bytes(self, request: Operation, as_json: bool) -> Steps[int]:
+        """Count the bytes that the ranges and deletes of a request would return now, without executing it."""
+        operations: list[Operation] = []
+        if isinstance(request, Transaction):
+            yield from self._choose(request, [], operations)
+        else:
+            operations.append(request)
+        size_bytes = 0
+        deleted: list[tuple[bytes, bytes]] = []
+        for operation in operations:
+            if isinstance(operation, DeleteRangeRequest):
+                read = RangeRequest(key=operation.key, range_end=operation.range_end, count_only=not operation.prev_kv)
+            elif isinstance(operation, RangeRequest):
+                read = operation
+            else:
+                continue
+            if not read.count_only and (read.revision > 0 or not KeySet(deleted).covers(read.key, read.range_end)):
+                with suppress(CompactedError, FutureRevisionError):  # The execution reports errors, in etcd's order.
+                    size_bytes += yield from count_response(self.store, read, as_json)
+            if isinstance(operation, DeleteRangeRequest):
+                deleted.append((read.key, read.range_end))
+            yield
+        return size_bytes
 
     # --- preparing ---------------------------------------------------------------------------------
 

@@ -1,8 +1,11 @@
 """The memory limit of a process, the cache size that follows from it, and the memory that is left."""
 
+import mmap
 import resource
+import sys
 from dataclasses import replace
 from pathlib import Path
+from unittest import skipUnless
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -54,6 +57,22 @@ class LimitTests(FilesCase):
     def setUp(self):
         self.ulimits = {}
         self.patch(resource, "getrlimit", lambda kind: (self.ulimits.get(kind, resource.RLIM_INFINITY), -1))
+
+    def test_free_memory_is_that_of_the_limiting_cgroup(self):
+        files = {
+            "proc/self/cgroup": "0::/pod/member\n",
+            "sys/fs/cgroup/pod/memory.max": "1000\n",
+            "sys/fs/cgroup/pod/memory.stat": "anon 300\nfile 600\n",
+        }
+        self.assertEqual(read_memory_limit(self.root(files)).free_bytes(), 700)
+
+    @skipUnless(sys.platform == "linux", "needs /proc")
+    def test_free_memory_under_ulimit_follows_allocations(self):
+        for source in ("ulimit -d", "ulimit -v"):
+            limit = MemoryLimit(1 << 50, source)
+            before = limit.free_bytes()
+            with mmap.mmap(-1, 256 * MIB, mmap.MAP_PRIVATE):
+                self.assertLess(limit.free_bytes(), before - 128 * MIB)
 
     def v2(self, own, parent):
         files = {

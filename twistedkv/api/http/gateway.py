@@ -261,6 +261,10 @@ class GatewayCall(Call):
             self._close(Code.OK)
             self._writer.respond(CompleteResponse(200, GATEWAY_JSON, body))
 
+    @property
+    def is_json(self) -> bool:
+        return True
+
     def reply_parts(self, parts: Sequence[bytes]) -> None:
         if not self.done:
             self._close(Code.OK)

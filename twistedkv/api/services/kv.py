@@ -11,6 +11,8 @@ from functools import partial
 from time import monotonic
 from typing import Any
 
+from twisted.internet.defer import Deferred
+
 from twistedkv.api.access import when_permitted
 from twistedkv.api.services.reader import ReadRunner
 from twistedkv.errors import Code, RPCError, TooManyOpsError
@@ -24,6 +26,7 @@ from twistedkv.quotas.prefixes import PrefixLimits
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.slices import Steps, at_once
 from twistedkv.server.core.proposals import Proposer
+from twistedkv.server.core.readmemory import ResponseTooLargeError
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.persistence.quota import DatabaseQuota
 from twistedkv.server.replies import answer_when
@@ -124,16 +127,31 @@ class KVService:
         when_permitted(self.reads, call, check, partial(self._propose_delete, call, body, request))
 
     def _propose_delete(self, call: Call, body: bytes, request: DeleteRangeRequest) -> None:
-        if self._admits_response(call, request):
+        if self._may_not_fit(request):
+            self._when_fitting(call, request, partial(self.proposer.propose, body + header_of(call.caller), call))
+        else:
             self.proposer.propose(body + header_of(call.caller), call)
 
-    def _admits_response(self, call: Call, request: Operation) -> bool:
-        """Whether the response to a write fits in the memory limit. If not, the call fails."""
+    def _may_not_fit(self, request: Operation) -> bool:
         limit = self.reader.memory.limit
-        if limit and _response_bytes(self.applier.store.index, request) > limit.max_read_bytes:
-            call.fail(RPCError(Code.RESOURCE_EXHAUSTED, _TOO_LARGE))
-            return False
-        return True
+        return bool(limit) and _estimated_bytes(self.applier.store.index, request) > limit.max_read_bytes
+
+    def _when_fitting(self, call: Call, request: Operation, propose: Callable[[], None]) -> None:
+        """Count the response to a write, and propose the write if that fits in the memory limit."""
+
+        def check() -> Steps[None]:
+            self.reader.memory.check((yield from self.applier.executor.response_bytes(request, call.is_json)))
+
+        async def check_and_propose() -> None:
+            await self.reads.until_readable()  # An outdated state could select the wrong branch of a transaction.
+            try:
+                await self.reader.read(call, ranges_read(request) if isinstance(request, Transaction) else (), check)
+            except ResponseTooLargeError:
+                raise RPCError(Code.RESOURCE_EXHAUSTED, _TOO_LARGE) from None
+            if not call.done:
+                propose()
+
+        answer_when(Deferred.fromCoroutine(check_and_propose()), call, lambda _: None)
 
     def txn(self, call: Call) -> None:
         """KV.Txn. A transaction without writes is handled like a range."""
@@ -163,8 +181,9 @@ class KVService:
         else:
             self._when_readable(call, self._answer_txn, request)
 
-    def _propose_txn(self, call: Call, body: bytes, request: Transaction) -> None:
-        if not self._admits_response(call, request):
+    def _propose_txn(self, call: Call, body: bytes, request: Transaction, fits: bool = False) -> None:
+        if not fits and self._may_not_fit(request):
+            self._when_fitting(call, request, partial(self._propose_txn, call, body, request, fits=True))
             return
         waiter: WriteWaiter = call
         decoded: Transaction | None = request
@@ -199,7 +218,7 @@ class KVService:
             self.reader.check(call, (request,))
         body = applier.executor.get(request)
         if body is None:
-            self._answer_in_slices(call, (request,), partial(self._respond_to_range, call, request))
+            self._answer_in_slices(call, request, (request,), partial(self._respond_to_range, call, request))
         else:
             call.reply(self.header.field(applier.store.revision, self.node.term) + body)
 
@@ -210,10 +229,12 @@ class KVService:
             self.reader.check(call, ranges)
             at_once(self._respond_to_txn(call, request))
         else:
-            self._answer_in_slices(call, ranges, partial(self._respond_to_txn, call, request))
+            self._answer_in_slices(call, request, ranges, partial(self._respond_to_txn, call, request))
 
-    def _answer_in_slices(self, call: Call, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[None]]) -> None:
-        outcome = self.reader.read(call, ranges, begin)
+    def _answer_in_slices(
+        self, call: Call, request: Operation, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[None]]
+    ) -> None:
+        outcome = self.reader.read(call, ranges, begin, request)
         if not call.done:
             call.on_cancel = outcome.cancel
         answer_when(outcome, call, lambda _: None)
@@ -233,10 +254,10 @@ class KVService:
             call.reply_parts([self.header.field(result.revision, self.node.term), *parts])
 
 
-def _response_bytes(index: KeyIndex, request: Operation) -> int:
+def _estimated_bytes(index: KeyIndex, request: Operation) -> int:
     """The approximate size of the values that an operation returns from ranges of keys."""
     if isinstance(request, Transaction):
-        return max(sum(_response_bytes(index, op) for op in branch) for branch in (request.success, request.failure))
+        return max(sum(_estimated_bytes(index, op) for op in branch) for branch in (request.success, request.failure))
     if isinstance(request, DeleteRangeRequest) and request.prev_kv:
         return index.estimate_size(request.key, request.range_end).value_bytes
     if isinstance(request, RangeRequest) and not (request.count_only or request.keys_only):

@@ -168,13 +168,20 @@ class LeaseService:
         answer_when(outcome, call, lambda _: None)
 
     def _keys_bytes(self, request: pb.LeaseTimeToLiveRequest) -> int:
-        """Estimate the memory for the keys of a response, from the keys that this member knows for the lease."""
+        """Estimate the memory for the keys of a response, from the keys that this member knows for the lease.
+
+        Raises:
+            ResponseTooLargeError: these keys do not fit in the memory limit.
+        """
         lessor = self.applier.lessor
         if not request.keys or request.ID not in lessor:
             return 0
         keys = lessor.get(request.ID).keys
         lengths = [len(key) for key in islice(keys, _SAMPLED_KEYS)]
-        return len(keys) * (_KEY_BYTES + sum(lengths) // max(len(lengths), 1))
+        size_bytes = len(keys) * (_KEY_BYTES + sum(lengths) // max(len(lengths), 1))
+        if size_bytes > self.memory.limit.max_read_bytes:
+            self.memory.check(sum(map(len, keys)))
+        return size_bytes
 
     async def _time_to_live(self, call: Call, request: pb.LeaseTimeToLiveRequest) -> list[bytes]:
         """Build the response to LeaseTimeToLive.

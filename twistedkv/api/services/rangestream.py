@@ -108,7 +108,7 @@ class RangeStreamService:
         expiry = self.reactor.callLater(VIEW_S, self._close_view, call)
         try:
             while True:
-                await self.reader.read(call, [request], partial(self._send_next, stream))
+                await self.reader.read(call, [request], partial(self._send_next, stream), request)
                 if stream.is_complete:
                     return
                 await until_writable(call)

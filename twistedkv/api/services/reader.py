@@ -31,6 +31,7 @@ from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.sweeper import CompactionSweeper, installed_in
 from twistedkv.server.replies import with_database
 from twistedkv.state.apply import Applier
+from twistedkv.state.operations import Operation
 from twistedkv.storage.backend import Backend, DamagedError
 from twistedkv.storage.mvcc.fetching import LOOKUP_KEYS, Lookup, RevisionGoneError, RowsGoneError, StorageQuery
 from twistedkv.storage.mvcc.sizes import bytes_to_read
@@ -75,7 +76,9 @@ class ReadRunner:
         for key_range in ranges:
             self.applier.checks.range(call.caller, key_range)
 
-    def read(self, call: Call, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[T]]) -> Deferred[T]:
+    def read(
+        self, call: Call, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[T]], request: Operation = None
+    ) -> Deferred[T]:
         """Run a read in slices when it has its turn, and fire with its result. The Deferred can be cancelled.
 
         Args:
@@ -83,10 +86,13 @@ class ReadRunner:
             begin: returns the steps of the read. The first step must take what the read needs of the current state.
                 The last step should send the response, so that it counts as unread. It may be called again if a
                 snapshot replaces the state.
+            request: its response is counted first if the estimate is too large for the memory limit.
         """
-        return self.slicer.run(self._read(call, ranges, begin), call.client)
+        return self.slicer.run(self._read(call, ranges, begin, request), call.client)
 
-    def _read(self, call: Call, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[T]]) -> Steps[T]:
+    def _read(
+        self, call: Call, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[T]], request: Operation
+    ) -> Steps[T]:
         store = self.applier.store
         reservation = self.memory.reserve(call, (yield from bytes_to_read(store, ranges)))
         try:
@@ -99,7 +105,12 @@ class ReadRunner:
                 pin = self.sweeper.pin()
                 queries = _Queries(self._lookups, self._scans, reservation, call.client)
                 try:
-                    return (yield from asking(begin(), queries.ask))
+                    if request is not None and reservation.wanted_bytes > self.memory.limit.max_read_bytes:
+                        counting = asking(self.applier.executor.response_bytes(request, call.is_json), queries.ask)
+                        self.memory.check((yield from self.memory.guarded(reservation, counting)))
+                        request = None
+                        continue  # The permissions may have changed meanwhile.
+                    return (yield from self.memory.guarded(reservation, asking(begin(), queries.ask)))
                 except RevisionGoneError:
                     raise CompactedError from None
                 except RowsGoneError:

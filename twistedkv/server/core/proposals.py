@@ -162,7 +162,9 @@ class ProposalQueue:
             return 0
         # The leader's own requests are few and small. If clients could crowd them out, no lease would expire.
         if not leading and (
-            self.pending_bytes > MAX_PENDING_BYTES or self.waiters.size_bytes > self.memory.scaled(MAX_WAITING_BYTES)
+            self.pending_bytes > MAX_PENDING_BYTES
+            or self.waiters.size_bytes > MAX_WAITING_BYTES
+            or not self.memory.admits_writes(self.waiters.size_bytes)
         ):
             waiter.fail(TooManyRequestsError())
             return 0

@@ -9,7 +9,8 @@ If clients that read too slowly fill the whole memory nevertheless, they lose th
 needs the room. Small reads have memory of their own, so that they never wait for large ones.
 
 A single read may be larger than any of these limits, so each applies to the sum without the largest item. Only the
-memory limit of the process restricts a single read.
+memory limit of the process restricts a single read, and never by an estimate: a read is refused if its counted response
+exceeds the free memory, or ended if the memory runs out while it runs.
 
 Memory is reserved by an estimate. A v2 listing that turns out larger waits again for the rest. The keys of a lease are
 estimated by those that the member knows, so a follower that is behind may reserve too little. Some reads reserve
@@ -23,6 +24,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterator
+from contextlib import closing
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final, Generic, Protocol, TypeVar
@@ -63,6 +65,16 @@ _CALL_BYTES: Final = 2_000  # The memory of a call, without its request.
 _REQUEST_COPIES: Final = 4  # A request is held both as received and decoded, which takes several times its size.
 
 _log = Logger()
+
+
+class ResponseTooLargeError(KVError):
+    """A response does not fit in the memory limit. In a cgroup, it would get the member killed."""
+
+    code = Code.RESOURCE_EXHAUSTED
+    text = (
+        "twistedkv: the response is too large for the member's memory limit; read the range in smaller pages, "
+        "or with `tkv get --stream`"
+    )
 
 
 class ReadCall(Protocol):
@@ -453,19 +465,47 @@ class ReadMemory:
         self.views = MemoryAccount[Call]()
 
     def reserve(self, call: ReadCall, size_bytes: int) -> ReadReservation:
-        """See :meth:`ReadPool.reserve`.
-
-        Raises:
-            RPCError: the read alone is too large for the memory limit. In a cgroup, it would get the member killed.
-        """
-        if size_bytes > self.limit.max_read_bytes:
-            raise RPCError(
-                Code.RESOURCE_EXHAUSTED,
-                "twistedkv: the response is too large for the member's memory limit; read the range in smaller pages, "
-                "or with `tkv get --stream`",
-            )
+        """See :meth:`ReadPool.reserve`."""
         pool = self.small if size_bytes <= SMALL_READ_BYTES else self.large
         return pool.reserve(call, size_bytes)
+
+    def check(self, response_bytes: int) -> None:
+        """Raise ResponseTooLargeError unless a response of this counted size fits now."""
+        if response_bytes > self._margin_bytes and not self.limit.has_room(response_bytes):
+            raise ResponseTooLargeError
+
+    def guarded(self, reservation: ReadReservation, steps: Steps[T]) -> Steps[T]:
+        """The steps of a read, which end with ResponseTooLargeError if it is large and the memory is running out.
+
+        This covers what no count shows in advance, such as the memory for sorting or for the keys of an old revision.
+        """
+        return self._guarded(reservation, steps) if self.limit else steps
+
+    @property
+    def _margin_bytes(self) -> int:
+        """The memory that a large read must leave free. A read up to this size is never refused."""
+        return self.limit.size_bytes // 16
+
+    def _guarded(self, reservation: ReadReservation, steps: Steps[T]) -> Steps[T]:
+        margin_bytes, most_free_bytes = self._margin_bytes, 0
+        with closing(steps):
+            try:
+                awaited = next(steps)
+                while True:
+                    if reservation.wanted_bytes > margin_bytes:
+                        free_bytes = self.limit.free_bytes()
+                        most_free_bytes = max(most_free_bytes, free_bytes)
+                        # A member may have had little free memory before, and the read may need none of it.
+                        if free_bytes < min(margin_bytes, most_free_bytes // 2):
+                            raise ResponseTooLargeError
+                    try:
+                        answer = yield awaited
+                    except Exception as error:
+                        awaited = steps.throw(error)
+                    else:
+                        awaited = steps.send(answer)
+            except StopIteration as end:
+                return end.value  # type: ignore[no-any-return]
 
     def run(self, call: ReadCall, estimate: Callable[[], int], read: Callable[[ReadReservation], Steps[T]]) -> Steps[T]:
         """Run a read when it has its turn.
@@ -479,7 +519,7 @@ class ReadMemory:
             if reservation.turn is not None:
                 yield reservation.turn
                 yield from reservation.grow(estimate())
-            return (yield from read(reservation))
+            return (yield from self.guarded(reservation, read(reservation)))
         finally:
             reservation.pool.release(reservation)
 

@@ -82,8 +82,9 @@ class WriteQueues:
         queue.writes.append(write)
         self._count(queue, write.size_bytes)
         self._advance(queue)
-        room_bytes = max(self.memory.max_write_bytes - self.waiters.size_bytes, 0)
-        while self.held_bytes > min(MAX_HELD_BYTES, room_bytes):
+        while self.held_bytes > MAX_HELD_BYTES or (
+            self.held_bytes and not self.memory.admits_writes(self.held_bytes + self.waiters.size_bytes)
+        ):
             longest = max(self._queues.values(), key=lambda queue: queue.held_bytes)
             self._refuse(longest, longest.writes.pop(), TooManyRequestsError())
 

@@ -41,6 +41,7 @@ from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
 
 # A standby must take over at once, so it leaves the check of a larger database to the background scan.
 TAKEOVER_CHECK_ROWS: Final = 50_000
+LOADING_BYTES: Final = 16 << 20  # The memory for the next page of keys, or for the rest of the start.
 
 
 def load_state(backend: Backend, config: Config, keys: Store | None = None) -> LoadedState:
@@ -98,10 +99,11 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
 
 def _cache_beside(config: Config, key_bytes: int) -> int:
     memory = config.memory
-    if key_bytes > memory.max_key_bytes:  # In a cgroup, the kernel would kill the process without a message.
+    # In a cgroup, the kernel would kill the process without a message.
+    if key_bytes > memory.max_key_bytes and memory.free_bytes() < LOADING_BYTES:
         raise MustStopError(
-            f"the keys do not fit in memory: even without their values, they need more than the "
-            f"{mib_text(memory.max_key_bytes)} that {memory} leaves them; raise the limit"
+            f"the keys do not fit in memory: even without their values, they leave less than "
+            f"{mib_text(LOADING_BYTES)} of {memory}; raise the limit"
         )
     return config.cache_bytes_beside(key_bytes)
 

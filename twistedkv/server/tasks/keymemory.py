@@ -40,7 +40,7 @@ class KeyMemoryCheck(PeriodicTask):
             self._warning_bytes = key_bytes * _WARNING_GROWTH
             _log.warn(
                 "the keys will soon not fit in memory: {keys} keys need {size} without their values, and {limit} "
-                "leaves them at most {room}; raise the limit, or delete keys",
+                "leaves them about {room} under load; raise the limit, or delete keys",
                 keys=len(index),
                 size=mib_text(key_bytes),
                 limit=str(self._config.memory),

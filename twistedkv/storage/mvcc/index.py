@@ -157,7 +157,7 @@ class KeyIndex:
         return self._between(first, last)
 
     def estimate_size(self, key: bytes, range_end: bytes, limit: int = 0) -> RangeSize:
-        """The size of what :meth:`span` would return. The bytes are estimated from a sample."""
+        """The size of what :meth:`span` would return. The lengths of the keys are estimated from a sample."""
         if not range_end:
             _, at, chunk = self.find(key)
             return (
@@ -174,9 +174,11 @@ class KeyIndex:
                 key_bytes += (high - low) * len(chunk.keys[(low + high) // 2])
             value_bytes += sum(chunk.numbers[low * WIDTH + VALUE_BYTES : high * WIDTH : WIDTH])
         keys = sum(self._sizes[first:last]) - start + end
-        if measured in (0, keys):
+        if measured == keys:
             return RangeSize(keys, key_bytes, value_bytes)
-        return RangeSize(keys, key_bytes * keys // measured, value_bytes * keys // measured)
+        size_bytes = sum(self._bytes[first:last]) - self._bytes_before(first, start) + self._bytes_before(last, end)
+        key_bytes = min(key_bytes * keys // max(measured, 1), size_bytes)
+        return RangeSize(keys, key_bytes, size_bytes - key_bytes)
 
     def frozen_within(self, ranges: Iterable[tuple[bytes, bytes]]) -> KeyIndex:
         """Like :meth:`frozen`, for reading only inside these ranges. It keeps no other chunks in memory."""

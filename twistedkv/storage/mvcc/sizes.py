@@ -1,4 +1,4 @@
-"""Estimates the memory that a read needs, before it begins.
+"""Estimates the memory that a read needs before it begins, and counts its response if that is in doubt.
 
 A read shares the chunks of its range with the index. But writes may replace all of them while it runs, so they count.
 """
@@ -10,12 +10,14 @@ from typing import Final
 
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.scheduling.slices import Steps
-from twistedkv.storage.mvcc.chunks import KEY_BYTES, PAIR_BYTES
+from twistedkv.storage.mvcc.chunks import KEY_BYTES, PAIR_BYTES, pieces
 from twistedkv.storage.mvcc.index import KeyIndex, RangeSize
 from twistedkv.storage.mvcc.ranges import keys_needed
 from twistedkv.storage.mvcc.store import Store
 
 _FROZEN_CHUNK_BYTES: Final = 32  # The lists of a frozen index take this much memory for each chunk of the store.
+_FIELDS_BYTES: Final = 20  # The size of a pair in a response, without its key and value.
+_JSON_FIELDS_BYTES: Final = 100
 _KEYS_PER_ITEM: Final = 20  # Measuring this many keys counts as one item of a slice.
 
 
@@ -39,6 +41,18 @@ def bytes_to_read(store: Store, requests: Iterable[RangeRequest]) -> Steps[int]:
             items += store.slice.items  # Each search of the deletions may take a millisecond.
         items += 1 + size.keys // _KEYS_PER_ITEM
     return size_bytes
+
+
+def count_response(store: Store, request: RangeRequest, as_json: bool) -> Steps[int]:
+    """The size of the pairs that a range returns, after its filters, order and limit. See :meth:`Store.range`."""
+    pairs = size_bytes = 0
+    for piece in pieces((yield from store.range(request)).chunks, store.slice):
+        pairs += len(piece)
+        size_bytes += sum(map(len, piece.keys)) if request.keys_only else piece.size_bytes(0, len(piece))
+        yield
+    if as_json:
+        return pairs * _JSON_FIELDS_BYTES + size_bytes * 4 // 3  # Keys and values are in Base64.
+    return pairs * _FIELDS_BYTES + size_bytes
 
 
 def bytes_to_freeze(index: KeyIndex, request: RangeRequest) -> int:

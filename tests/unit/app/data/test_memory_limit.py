@@ -57,6 +57,13 @@ class MemoryLimitTests(RepairCase):
         self.start(machine)
         self.assert_whole()
 
+    def test_keys_exceed_their_share_while_memory_is_free(self) -> None:
+        (machine,) = self.cluster(1, {}, in_memory=False)
+        self.stop(machine)
+        self.patch(MemoryLimit, "max_key_bytes", 0)
+        self.start(machine)
+        self.assert_whole()
+
     def test_cache_makes_room_for_keys(self) -> None:
         """A running member gives its cache the same size as a start with the same keys does."""
         (machine,) = self.cluster(1, {}, in_memory=False)

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.protocols.calls import SlowCall
 from tests.support.selection import slow
 from twistedkv.config.memory import MemoryLimit
-from twistedkv.errors import Code, RPCError, StoppedError
+from twistedkv.errors import Code, StoppedError
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.rpc import CallPeer, ServerMethod
 from twistedkv.scheduling.fairness import ConnectionClient
@@ -71,7 +71,10 @@ class ReadMemoryTests(SynchronousTestCase):
     def test_memory_limit(self) -> None:
         """Under a memory limit, fewer reads run at a time, and one that cannot fit is refused."""
         self.memory = ReadMemory(self.clock, MemoryLimit(256 * MIB))
-        self.assertEqual(self.assertRaises(RPCError, self.reserve, 200 * MIB).code, Code.RESOURCE_EXHAUSTED)
+        self.assertEqual(
+            self.assertRaises(readmemory.ResponseTooLargeError, self.memory.check, 200 * MIB).code,
+            Code.RESOURCE_EXHAUSTED,
+        )
         self.assertEqual([runs(self.reserve(20 * MIB)) for _ in range(3)], [True, True, False])
 
     def test_many_connections_give_a_client_no_more_turns(self) -> None:

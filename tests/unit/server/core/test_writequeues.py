@@ -101,11 +101,22 @@ class WriteQueuesTests(MemberCase):
         self.assertEqual(self.proposer.write_queues.held_bytes, 0)
 
     def test_queued_and_proposed_writes_share_a_sixteenth_of_the_memory_limit(self):
+        self.patch(MemoryLimit, "free_bytes", lambda _: 0)
         self.proposer.write_queues.memory = MemoryLimit(16 * 20 * LARGE)
         self.share()
         noisy = [self.put("noisy", LARGE) for _ in range(30)]
         self.settle()
         self.assertEqual([result.error is None for result in noisy], [True] * 19 + [False] * 11)
+
+    def test_writes_exceed_their_share_while_memory_is_free(self):
+        self.patch(MemoryLimit, "free_bytes", lambda _: 100 * LARGE)
+        self.proposer.write_queues.memory = self.proposer.proposals.memory = MemoryLimit(16 * 10 * LARGE)
+        alone = [self.put("noisy", LARGE) for _ in range(30)]
+        self.settle()
+        self.share()
+        queued = [self.put("noisy", LARGE) for _ in range(30)]
+        self.settle()
+        self.assertEqual([result.error for result in alone + queued], [None] * 60)
 
     def test_the_line_empties_when_the_others_have_left(self):
         self.station.slow_disk()
