@@ -122,7 +122,7 @@ class FullDatabase(OnDatabase):
         self.grpc = self.client(self.member)
         self.churn(1)
         if self.rebuild_keeps_dead_rows:
-            logged = self.member.log_bytes()
+            logged = self.member.log_bytes
             self.assertEqual(self.tkv("defrag").status, 0)
             until("the warning is logged", lambda: name in self.member.log_since(logged))
             reader.rollback()

@@ -8,13 +8,14 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import IO, Final
 
 from google.protobuf.message import DecodeError
+from twisted.logger import Logger
 
-from twistedkv.config.memory import mib_text
 from twistedkv.config.options import Config
 from twistedkv.errors import MustStopError
 from twistedkv.raft.messages import Snapshot
@@ -41,7 +42,9 @@ from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
 
 # A standby must take over at once, so it leaves the check of a larger database to the background scan.
 TAKEOVER_CHECK_ROWS: Final = 50_000
-LOADING_BYTES: Final = 16 << 20  # The memory for the next page of keys, or for the rest of the start.
+LOADING_BYTES: Final = 4 << 20  # The memory for the next page of keys, or for the rest of the start.
+
+_log = Logger()
 
 
 def load_state(backend: Backend, config: Config, keys: Store | None = None) -> LoadedState:
@@ -61,7 +64,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
     swept = int(meta.get(META_COMPACTION_DONE, b"0"))  # The rows of an unfinished compaction would be read, too.
     if keys is None or len(keys.index) + keys.revision - swept <= TAKEOVER_CHECK_ROWS:
         Capabilities.of(backend).quick_check()
-    store = keys or load(backend, config.value_cache_bytes, cache_beside=partial(_cache_beside, config))
+    store = keys or load(backend, config.value_cache_bytes, cache_beside=_KeyRoom(config).cache_beside)
     check_store(backend, store)
     shortest_s = min_ttl_s(config.election_timeout_ms // config.heartbeat_interval_ms, config.heartbeat_interval_ms)
     lessor = Lessor(shortest_s, load_leases(backend.records(Bucket.LEASES)))
@@ -97,15 +100,24 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
     )
 
 
-def _cache_beside(config: Config, key_bytes: int) -> int:
-    memory = config.memory
-    # In a cgroup, the kernel would kill the process without a message.
-    if key_bytes > memory.max_key_bytes and memory.free_bytes() < LOADING_BYTES:
-        raise MustStopError(
-            f"the keys do not fit in memory: even without their values, they leave less than "
-            f"{mib_text(LOADING_BYTES)} of {memory}; raise the limit"
-        )
-    return config.cache_bytes_beside(key_bytes)
+@dataclass
+class _KeyRoom:
+    """Checks the memory while keys are loaded. In a cgroup, the kernel would kill the process without a message."""
+
+    config: Config
+    has_warned: bool = False
+
+    def cache_beside(self, key_bytes: int) -> int:
+        memory = self.config.memory
+        if key_bytes > memory.max_key_bytes:
+            if memory.free_bytes() < LOADING_BYTES:
+                raise MustStopError(
+                    f"the keys do not fit in memory: even without their values, they fill {memory}; raise the limit"
+                )
+            if not self.has_warned:
+                self.has_warned = True
+                _log.warn("the keys may not fit in {limit}; raise it, or the member may be killed", limit=str(memory))
+        return self.config.cache_bytes_beside(key_bytes)
 
 
 def check_snapshot_file(snapshot: Snapshot, path: Path, crc32c: int | None) -> Steps[None]:

@@ -31,6 +31,7 @@ from twistedkv.server.snapshot import memberdata
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import LoadedState
 from twistedkv.storage.backend import Batch, Bucket
+from twistedkv.storage.sql import sqlite
 from twistedkv.storage.wal.files import WAL
 
 CLUSTER = "m1=http://192.0.2.1:2380,m2=http://192.0.2.2:2380"
@@ -213,6 +214,14 @@ class RestoreTests(FileCase):
         self.assertEqual(self.run_command("defrag", "--data-dir", str(self.data_dir)).exit_code, 0)
         refused = self.run_command("defrag", "--data-dir", str(self.directory))
         self.assertIn("is not a data directory of twistedkv", str(refused.exception))
+
+    def test_defragmentation_prints_its_warning(self) -> None:
+        """defrag --data-dir succeeds on a nearly full disk, and names the database."""
+        self.assertEqual(self.restore().exit_code, 0)
+        self.patch(sqlite, "REPACK_ROOM_BYTES", 1 << 60)
+        result = self.run_command("defrag", "--data-dir", str(self.data_dir))
+        self.assertEqual(result.exit_code, 0)
+        self.assertIn("twistedkv.db", result.stderr)
 
     def test_repeated(self) -> None:
         """A restore that was killed at its very end can be repeated. tests/long has all earlier moments."""

@@ -32,6 +32,15 @@ def content(chunks):
     return [each for chunk in chunks for each in zip(chunk.keys, chunk.column(REVISION), strict=True)]
 
 
+class EstimateTests(SynchronousTestCase):
+    def test_one_large_value_counts_once_wherever_it_is(self):
+        for large in (0, 5, 1_001):
+            index = KeyIndex(0, 2)
+            for number in range(2_000):
+                put(index, b"%04d" % number, bytes(10_001 if number == large else 1))
+            self.assertEqual(index.estimate_size(b"0", FROM_KEY), (2_000, 8_000, 12_000))
+
+
 class KeyIndexAgainstModelTests(SynchronousTestCase):
     @examples(40)
     @given(seed=st.integers(0, 1 << 32))

@@ -236,6 +236,16 @@ class SQLiteTests(WithBackend, OnSQLite, SynchronousTestCase):
         self.assertEqual(self.backend.scan(0, EVERYTHING, 6_000), [*rows[::2], rows[-1]])
         self.backend.quick_check()
 
+    def test_defragmentation_succeeds_without_room_to_repack(self) -> None:
+        """A reader keeps the -wal file from being truncated, and the disk has no room for a larger one."""
+        self.backend.write(Batch([put(main, b"key") for main in range(1, 9)]))
+        self.backend.compact(8, 0, 100)
+        with closing(sqlite3.connect(self.path, isolation_level=None)) as reader:
+            reader.execute("BEGIN").execute("SELECT 1 FROM revisions").fetchall()
+            self.patch(sqlite, "WAL_LIMIT_BYTES", 0)
+            self.patch(sqlite, "ROOM_BYTES", 1 << 60)
+            self.assertTrue(self.backend.defragment())
+
     def test_file_without_auto_vacuum_is_converted(self) -> None:
         """A database without incremental vacuum is rewritten once, and can then shrink like any other."""
         self.backend.close()
