@@ -27,6 +27,7 @@ class PeerVersion(NamedTuple):
     has_bound_proposals: bool = False  # Whether it says that it accepts messages of the type BOUND_PROPOSE.
     # Its election timeout, if it says that its leases are safe when an election precedes that timeout; otherwise 0.
     election_timeout_ms: int = 0
+    has_separate_proposals: bool = False  # Whether it says that it accepts proposals on the append stream.
 
 
 class PeerReply(NamedTuple):

@@ -24,7 +24,7 @@ from twistedkv.protocols.peer.msgappv2 import AppendEncoder, MessageEncoder, Str
 from twistedkv.protocols.peer.pipeline import Pipeline, SnapshotConnection
 from twistedkv.protocols.peer.streams import StreamReader, StreamWriter, entry_bytes
 from twistedkv.protocols.sockets.reasons import connection_reason
-from twistedkv.raft.messages import Message, MessageType
+from twistedkv.raft.messages import PROPOSALS, Message, MessageType
 
 PROBE_INTERVAL_S: Final = 4.0  # etcd rafthttp/transport.go, ConnReadTimeout - time.Second
 MAX_REQUESTS: Final = 128  # The limit for concurrent requests to one peer, each of which has its own connection.
@@ -43,6 +43,7 @@ class PeerLink:
         self._member_id = member_id
         self._picker = picker = UrlPicker(urls)
         self._writers: dict[StreamKind, StreamWriter] = {}
+        self._bulk_types: set[MessageType] = set()  # The types that the reader of the append stream accepts.
         self._version: PeerVersion | None = None
         self._readers = tuple(
             StreamReader(context, member_id, kind, picker, self._streams_changed, self._refused) for kind in StreamKind
@@ -92,15 +93,15 @@ class PeerLink:
         """Send messages on the streams that are open; without any, post them."""
         append_writer = self._writers.get(StreamKind.APPENDS)
         writer = self._writers.get(StreamKind.MESSAGES)
-        appends: list[Message] = []
+        bulk: list[Message] = []
         others: list[Message] = []
         for message in messages:
-            if message.type is MessageType.APPEND and append_writer is not None:
-                appends.append(message)
+            if message.type in self._bulk_types and append_writer is not None:
+                bulk.append(message)
             else:
                 others.append(message)
-        if appends:
-            self._send_by(append_writer, appends)
+        if bulk:
+            self._send_by(append_writer, bulk)
         if append_writer is None and writer is not None:
             self._note_appends(others)
         if others:
@@ -139,7 +140,9 @@ class PeerLink:
             former.close()
         observer, entry_encoder = self._context.observer, self._context.entry_encoder
         is_appends = kind is StreamKind.APPENDS
-        sent = partial(observer.appends_written, self._member_id) if is_appends else self._others_written
+        if is_appends:
+            self._bulk_types = {MessageType.APPEND, *(PROPOSALS if version.has_separate_proposals else ())}
+        sent = partial(self._written, kind)
         encoder = AppendEncoder(entry_encoder) if is_appends else MessageEncoder(entry_encoder)
         writer = StreamWriter(
             transport, encoder, self._context.reactor.seconds(), sent, observer.clock_s, partial(self._lost, kind)
@@ -163,8 +166,11 @@ class PeerLink:
             probe.addCallbacks(self._probed, lambda failure: None, callbackArgs=(now_s,))
             probe.addErrback(lambda failure: _log.failure("error while probing a peer", failure))
 
-    def _others_written(self, size: int, count: int, seconds: float) -> None:
-        self._context.observer.sent_bytes(self._member_id, size)
+    def _written(self, kind: StreamKind, size: int, appends: int, seconds: float) -> None:
+        if appends and kind is StreamKind.APPENDS:
+            self._context.observer.appends_written(self._member_id, size, appends, seconds)
+        else:
+            self._context.observer.sent_bytes(self._member_id, size)
 
     def _note_appends(self, messages: list[Message]) -> None:
         """Count appends that go on the message stream because the append stream is not open."""

@@ -1,9 +1,9 @@
 """Encodes and decodes the messages on the two kinds of streams between members.
 
-The message stream carries all kinds of messages, each after its length. The append stream (``msgappv2``) carries only
-appends. If an append directly follows the previous one, only its entries and commit index are sent. Both sides
-therefore keep track of term and index, which start at zero for each connection. Source: etcd
-``server/etcdserver/api/rafthttp/{message,msgappv2_codec}.go``.
+The message stream carries all kinds of messages, each after its length. The append stream (``msgappv2``) carries
+appends and, as an extension, proposals. If an append directly follows the previous one, only its entries and commit
+index are sent. Both sides therefore keep track of the term and index of appends, which start at zero for each
+connection. Source: etcd ``server/etcdserver/api/rafthttp/{message,msgappv2_codec}.go``.
 
 All numbers are 8 bytes, big-endian.
 
@@ -11,7 +11,7 @@ All numbers are 8 bytes, big-endian.
 message stream          length, raftpb.Message; type MsgHeartbeat with from and to 0 is a keepalive
 append stream, ``00``   keepalive
 append stream, ``01``   count, then count times length and raftpb.Entry; commit index
-append stream, ``02``   length, raftpb.Message of type MsgApp
+append stream, ``02``   length, raftpb.Message of type MsgApp, or a proposal
 ======================  ===========================================================================================
 """
 
@@ -23,7 +23,7 @@ from enum import StrEnum
 from typing import Final
 
 from twistedkv.protocols.http1.bodies import InvalidDataError
-from twistedkv.raft.messages import Entry, Message, MessageType
+from twistedkv.raft.messages import PROPOSALS, Entry, Message, MessageType
 from twistedkv.raft.wire import (
     DecodeError,
     EntryEncoder,
@@ -144,20 +144,22 @@ class AppendEncoder:
         """Encode the next message.
 
         Raises:
-            ValueError: the message is not of type APPEND.
+            ValueError: the message is neither an append nor a proposal.
         """
-        if message.type is not MessageType.APPEND:
-            raise ValueError(f"{message.type.name} on the append stream")
         entries = message.entries
-        if message.index == self._index and message.log_term == self._term == message.term:
+        if message.type is not MessageType.APPEND:
+            if message.type not in PROPOSALS:
+                raise ValueError(f"{message.type.name} on the append stream")
+        elif message.index == self._index and message.log_term == self._term == message.term:
             self._index += len(entries)
             parts = [b"\x01", _pack(len(entries))]
             for entry in self._entry_encoder.encode(entries) if entries else ():
                 parts += (_pack(len(entry)), entry)
             parts.append(_pack(message.commit))
             return b"".join(parts)
-        self._term = message.term
-        self._index = entries[-1].index if entries else message.index
+        else:
+            self._term = message.term
+            self._index = entries[-1].index if entries else message.index
         encoded = encode_message(message, self._entry_encoder)
         return b"\x02" + _pack(len(encoded)) + encoded
 
@@ -220,6 +222,8 @@ class AppendDecoder:
         if end - position < needed:
             return needed, None
         message = _read_message(data[position + _COUNT_BYTES : position + needed])
+        if message is not None and message.type in PROPOSALS:
+            return needed, message
         if message is None or message.type is not MessageType.APPEND:
             raise InvalidDataError("unexpected message type on the append stream")
         self._term = message.term

@@ -1,8 +1,10 @@
 """A member's connections to all other members, compatible with etcd's rafthttp.
 
-Each pair of members has four streams, two in each direction: one for appends and one for all other messages. The reader
-of a stream opens the connection. Messages are posted one by one until the streams are open. Sending never blocks:
-messages that cannot be sent are dropped and reported to Raft, which sends them again.
+Each pair of members has four streams, two in each direction. The append stream carries the data of writes: appends,
+and proposals if the peer accepts them there. The message stream carries the rest, which is small and must not wait.
+
+The reader of a stream opens the connection. Messages are posted one by one until the streams are open. Sending never
+blocks: messages that cannot be sent are dropped and reported to Raft, which sends them again.
 
 Source: etcd ``server/etcdserver/api/rafthttp/{transport,peer}.go``.
 """

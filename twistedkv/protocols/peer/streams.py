@@ -83,7 +83,7 @@ class StreamWriter:
         transport: the connection; the head of the response was already written.
         encoder: a new encoder, because its state belongs to the stream.
         now_s: the time now; :meth:`tick` updates it.
-        sent: called after each write with the number of bytes, the number of messages, and the seconds it took.
+        sent: called after each write with the number of bytes, the number of appends, and the seconds it took.
         clock_s: measures these seconds.
         lost: called once when the connection is lost, but not after :meth:`close`.
     """
@@ -166,14 +166,16 @@ class StreamWriter:
         waiting, encode, clock_s = self._waiting, self.encoder.encode, self.clock_s
         while waiting and self._state is READY:
             began_s = clock_s()
-            frames = [encode(waiting.popleft())]
-            size = len(frames[0])
+            frames: list[bytes] = []
+            size = appends = 0
             while waiting and size < WRITE_BYTES:
-                frames.append(encode(waiting.popleft()))
+                message = waiting.popleft()
+                appends += message.type is MessageType.APPEND
+                frames.append(encode(message))
                 size += len(frames[-1])
             self._wrote = True
             self.transport.write(b"%x\r\n%b\r\n" % (size, frames[0] if len(frames) == 1 else b"".join(frames)))
-            self.sent(size, len(frames), clock_s() - began_s)
+            self.sent(size, appends, clock_s() - began_s)
         self.waiting_bytes = sum(map(entry_bytes, waiting)) if waiting else 0
 
 
@@ -213,7 +215,7 @@ class StreamReader:
         self._redial: IDelayedCall | None = None
         self._pause_s = REDIAL_S
         self._dialled_s = self._heard_s = 0.0
-        self._append_bytes = 0  # The bytes received since the last complete append.
+        self._append_bytes = 0  # The bytes received since the last complete message.
         self._reported = ""
         self._running = False
         self.version = PeerVersion(0, 0)  # The peer's version when the stream was last opened.
@@ -315,7 +317,7 @@ class StreamReader:
             messages.append(message)
         if appends:
             self._observer.appends_received(remote, self._append_bytes, appends)
-        if appends or self._kind is not StreamKind.APPENDS:
+        if messages or self._kind is not StreamKind.APPENDS:
             self._append_bytes = 0
 
     def end(self) -> None:

@@ -89,7 +89,7 @@ class AppendStreamTests(SynchronousTestCase):
         self.assertEqual(kinds, [2, 1, 2, 1, 2])
 
     def test_encoding_other_messages(self) -> None:
-        """Encoding another message than an append raises ValueError."""
+        """Encoding another message than an append or a proposal raises ValueError."""
         self.assertRaises(ValueError, AppendEncoder().encode, Message(MessageType.HEARTBEAT, 1))
 
     def test_garbage_is_refused(self) -> None:
