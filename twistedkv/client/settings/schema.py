@@ -65,7 +65,7 @@ def _read_root(read: Reader, root: SettingNode) -> Any:
         if root.is_lenient:  # Keys that are valid by one set of rules are not the cause.
             raise InvalidSettingsError({key: first[key] for key in first if key in last} or first)
         for key in last:
-            root.findings.warn(key, "this does not fit the declared type, so it is ignored or read in another way")
+            root.findings.warn(key, "this does not fit the declared type, so it and other nested keys may be ignored")
         nodes = map(root.last_strict_node, last) if last and len(failures) < _MAX_ATTEMPTS else [root]
         for node in {node.key: node for node in nodes}.values():
             node.make_lenient()

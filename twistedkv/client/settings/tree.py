@@ -45,6 +45,7 @@ class SettingFindings:
     warnings: dict[str, str] = field(default_factory=dict)
     lists: set[str] = field(default_factory=set)  # The keys that were read as a list without being declared as one.
     mappings: set[str] = field(default_factory=set)  # The same for folders that were read as a mapping.
+    lenient: set[str] = field(default_factory=set)  # The folders to which the lenient rules were applied.
 
     def warn(self, key: str, reason: str) -> None:
         self.warnings.setdefault(key, reason)
@@ -138,6 +139,8 @@ class SettingNode:
         return SettingNode(self.key, self.findings, None, decoded, self.revision, is_lenient=self.is_lenient)
 
     def make_lenient(self) -> None:
+        if self.children or self.paths:
+            self.findings.lenient.add(self.key)
         nodes = [self]
         for node in nodes:
             if node.children:

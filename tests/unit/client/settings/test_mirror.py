@@ -92,6 +92,23 @@ class SettingsMirrorTests(MemoryClusterCase):
         self.assertEqual([each.current.x for each in mirrors], [{"1": "c"}, {"1": "c"}, ["c"]])
         self.assertEqual([event["key"] for event in events if event["log_level"] == LogLevel.warn], ["s/x"] * 2)
 
+    def test_typo_does_not_drop_the_keys_beside_it(self) -> None:
+        self.put(**{"x//api": "100", "x//api/login": "5"})
+        settings = self.follow(dict[str, int])
+        with self.one_warning():
+            self.put(**{"x//api/search": "2O"})
+        self.assertEqual(settings.current.x, {"/api": 100, "/api/login": 5})
+        self.put(**{"x//api/search": "20"})
+        self.assertEqual(settings.current.x["/api/search"], 20)
+
+    def test_note_below_a_flag_does_not_stop_updates(self) -> None:
+        self.put(**{"x/beta": "true"})
+        settings = self.follow(dict[str, bool])
+        with self.one_warning():
+            self.put(**{"x/beta/owner": "search"})
+            self.put(**{"x/beta": "false"})
+        self.assertEqual(settings.current.x, {"beta": False})
+
     def test_last_valid_object(self) -> None:
         """The last valid object stays, even if nobody has read it. Each problem is logged once with its key."""
         self.enter()
