@@ -14,7 +14,7 @@ from weakref import finalize
 
 from twisted.internet._resolver import GAIResolver
 from twisted.internet.asyncioreactor import AsyncioSelectorReactor
-from twisted.logger import ILogObserver, LogEvent, STDLibLogObserver, globalLogPublisher
+from twisted.logger import ILogObserver, LogEvent, STDLibLogObserver, globalLogBeginner, globalLogPublisher
 from twisted.python.failure import Failure
 from zope.interface import provider
 
@@ -51,9 +51,14 @@ _to_logging = STDLibLogObserver("twistedkv.client")
 
 @provider(ILogObserver)
 def _log_client(event: LogEvent) -> None:
-    """Forward the client's log events to :mod:`logging`, because a program without a reactor has no Twisted log."""
-    if event.get("log_namespace", "").startswith("twistedkv.client."):
+    has_twisted_log = runs_in_reactor() and getattr(globalLogBeginner, "_temporaryObserver", None) is None
+    if not has_twisted_log and event.get("log_namespace", "").startswith("twistedkv.client."):
         _to_logging(event)
+
+
+def forward_log_events() -> None:
+    """Send the client's log events to :mod:`logging`, unless it runs in a reactor whose log has been started."""
+    globalLogPublisher.addObserver(_log_client)
 
 
 class _ThreadPerCall:
@@ -87,7 +92,7 @@ class LoopReactor(AsyncioSelectorReactor):
         if isinstance(loop, BaseProactorEventLoop):
             raise RuntimeError(_NEEDS_SELECTOR)
         super().__init__(loop)
-        globalLogPublisher.addObserver(_log_client)
+        forward_log_events()
         self.installNameResolver(GAIResolver(self, lambda: cast(Any, _ThreadPerCall()), cast(Any, getaddrinfo)))
         self.startRunning(installSignalHandlers=False)
 

@@ -11,7 +11,7 @@ from typing import Any, TypeVar, cast, overload
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from twistedkv.client.asyncioreactor import ChannelPerLoop
+from twistedkv.client.asyncioreactor import ChannelPerLoop, forward_log_events
 from twistedkv.client.awaitable import AwaitableDeferred, returns_deferred
 from twistedkv.client.concurrency.decoded import DecodedMirror
 from twistedkv.client.concurrency.election import Election
@@ -134,6 +134,7 @@ class Client:
         files = TLSConfig(cert_file, key_file, ca_file)
         open_channel = ChannelOpener(endpoints, files, user, password, in_seconds(timeout_s), tls, auto_sync)
         self._servers: ChannelOpener | Channel = open_channel
+        forward_log_events()
         if reactor is None:
             self.channel = cast(Channel, ChannelPerLoop(open_channel))
         else:  # The cast is needed because type checkers take ``twisted.internet.reactor`` for a module.

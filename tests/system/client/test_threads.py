@@ -187,6 +187,14 @@ class ThreadTests(ProgramCase):
         output = self.python("-c", _PUT + rest, self.server.endpoint, "600").communicate(timeout=HANG_S)
         self.assertEqual((output, self.kv.get_text("a")), (("", ""), "1"))
 
+    def test_warning_in_a_reactor_is_logged_once(self) -> None:
+        rest = "from twisted.internet.task import react; react(lambda _: put.addCallback(warn))"
+        warn = "warn = lambda _: Client(sys.argv[1]).services('web', ['v2'])\n"
+        log = "from twisted.python.log import startLogging; startLogging(sys.stdout, setStdout=False)\n"
+        for setup, counts in ("", [0, 1]), (log, [1, 0]):
+            program = self.python("-c", _PUT + setup + warn + rest, self.server.endpoint, "600")
+            self.assertEqual([text.count("v2") for text in program.communicate(timeout=HANG_S)], counts)
+
     def test_thread_of_the_client_ends(self) -> None:
         """The calls of a thread that has ended fail, and the client starts another thread."""
         output, _ = self.python("-c", _THREAD_ENDS, self.server.endpoint).communicate(timeout=HANG_S)

@@ -19,6 +19,7 @@ class _ContextIdentity:
 
 _CURRENT: Final = ContextVar[_ContextIdentity]("caller")
 _BLOCKS: Final = ContextVar["tuple[ref[LockCaller], ...]"]("blocks", default=())
+_POOLS: Final = ("concurrent.futures.", "multiprocessing.", "twisted.")
 SEQUENCE: Final = count()  # Orders calls and their failures.
 
 
@@ -27,7 +28,7 @@ class LockCaller:
 
     Attributes:
         context: identifies the :mod:`contextvars` context. Each thread, greenlet, task and Twisted coroutine has one.
-        may_be_pooled: the context may run unrelated jobs. Pools name their threads, or use a subclass of ``Thread``.
+        is_pooled: the thread belongs to a pool, so it runs unrelated jobs.
     """
 
     def __init__(self, is_block: bool = False) -> None:
@@ -36,14 +37,14 @@ class LockCaller:
         self.is_block, self._blocks = is_block, _BLOCKS.get()
         self.context, self.sequence = _current_context(), next(SEQUENCE)
         self.handles_timeout = isinstance(sys.exception(), TimeoutError)
-        self._task = asyncio.current_task() if running_loop() else None
+        self.task = asyncio.current_task() if running_loop() else None
         self._thread = thread = threading.current_thread()
-        default_names = "Thread-" if type(thread) is threading.Thread else ("MainThread", "Dummy-")
-        self.may_be_pooled = self._task is None and not thread.name.startswith(default_names)
+        module = getattr(getattr(thread, "_target", None), "__module__", None) or ""
+        self.is_pooled = self.task is None and module.startswith(_POOLS)
 
     @property
     def has_ended(self) -> bool:
-        return self._task.done() if self._task else self._thread not in threading.enumerate()
+        return self.task.done() if self.task else self._thread not in threading.enumerate()
 
     def is_within(self, block: LockCaller) -> bool:
         """Whether the call comes from that block, or from a task that was started in it."""

@@ -7,14 +7,14 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
 from math import inf
-from typing import cast
+from typing import Final, cast
 from weakref import WeakKeyDictionary
 
 from twisted.internet import defer
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.client.awaitable import AwaitableDeferred, coroutine_function, returns_deferred
+from twistedkv.client.awaitable import AwaitableDeferred, coroutine_function, returns_deferred, runs_in_reactor
 from twistedkv.client.concurrency.callers import SEQUENCE, LockCaller
 from twistedkv.client.concurrency.contender import Contender
 from twistedkv.client.concurrency.lease import Lease
@@ -26,6 +26,8 @@ from twistedkv.pb.keys import created_at
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import Compare, RangeRequest
 from twistedkv.scheduling.durations import in_seconds
+
+_LONG_WAIT_S: Final = 5.0
 
 _log = Logger()
 
@@ -42,6 +44,7 @@ class _Acquisition:
 
     caller: LockCaller
     lock: Lock
+    has_waited: bool  # Whether another thread or task came first.
     revision: int = 0  # It is 0 unless the lock is held.
     blocks: set[LockCaller] = field(default_factory=set)
     is_contested: bool = False  # Whether a task that a block has started has failed to acquire the lock.
@@ -50,8 +53,9 @@ class _Acquisition:
     def belongs_to(self, block: LockCaller, lock: Lock) -> bool:
         if block in self.blocks:
             return self.caller.is_block or self.lock is lock
-        # The block has released the lock early, but may have acquired it again.
-        return self.caller.is_within(block) and (self.caller.context is block.context or self.caller.has_ended)
+        # The block has released the lock early. It may have acquired it again, also through wait_for or to_thread.
+        is_helper = not self.has_waited and (self.caller.task is None or self.caller.has_ended)
+        return self.caller.is_within(block) and (self.caller.context is block.context or is_helper)
 
 
 class Lock(Contender):
@@ -60,8 +64,8 @@ class Lock(Contender):
     Clients get the lock in the order in which they requested it. Threads and tasks that share the object or its lease
     exclude each other, too. It is compatible with ``tkv lock``, ``etcdctl lock`` and the locks of etcd's clients.
 
-    The lock is not reentrant, unless you have passed a lease. Then its holder can acquire it again, also through
-    another object, and holds it until the first :meth:`release`, or the end of the outermost block.
+    The lock is not reentrant, unless you have passed a lease. Then a blocking :meth:`acquire` by its holder succeeds,
+    also through another object. The lock is held until the first :meth:`release`, or the end of the outermost block.
 
     Args:
         lease: the one with ``lease_id``, if it can tell whether it is alive.
@@ -202,9 +206,9 @@ class Lock(Contender):
         if held and held.revision and held.caller.context is caller.context and await self._can_reenter(held):
             if not wait:  # A try takes only a free lock, because the holder may have handed it to a worker.
                 return False
-            if caller.may_be_pooled and not held.blocks:
-                self._warn("is acquired again by its thread; in a pool, two jobs may now hold it")
-        elif not await self._take_anew(held := _Acquisition(caller, self), wait):
+            if (caller.is_pooled or (runs_in_reactor() and held.lock is not self)) and not held.blocks:
+                self._warn("is acquired again by its thread, so two jobs or callbacks may now hold it")
+        elif not await self._take_anew(held := _Acquisition(caller, self, bool(self._local_owner)), wait):
             return False
         self._last, self.revision = held, held.revision
         if caller.is_block:
@@ -214,15 +218,19 @@ class Lock(Contender):
 
     async def _take_anew(self, new: _Acquisition, wait: bool) -> bool:
         """Acquire the local lock, and then the one in the cluster."""
-        if owner := self._local_owner:
-            if not wait:
-                return False
-            if owner.revision and self._local_group == self._lease_id and not owner.blocks and owner.caller.has_ended:
-                self._warn("was acquired on this lease by a thread or task that has ended; waiting for its release")
+        if new.has_waited and not wait:
+            return False
+        # On a given lease, the holder may be waiting for this caller, as in a nested wait_for.
+        text = "is still waiting for another thread or task with the same lease"
+        is_shared = new.has_waited and self._local_group == self._lease_id
+        timer = self._channel.reactor.callLater(_LONG_WAIT_S, self._warn, text) if is_shared else None
         try:
             new.release_local = await self._channel.local_locks.acquire(self._local_group, self._prefix, new)
         except LeaseNotFoundError:
             raise LockLostError from None
+        finally:
+            if timer and timer.active():
+                timer.cancel()
         try:
             new.revision = self.revision if await self._take_key(wait) else 0
         except Exception:
@@ -247,11 +255,11 @@ class Lock(Contender):
         failure = self._failures.pop(caller.context, None)
         if held and held.caller.context is not caller.context:
             holder = held.caller
-            may_be_handover = holder.has_ended or holder.may_be_pooled or caller.may_be_pooled
+            may_be_handover = holder.has_ended or holder.is_pooled or caller.is_pooled
             has_lost = failure is not None and holder.sequence < failure
             if held.is_contested or (has_lost and (held.blocks or caller.handles_timeout or not may_be_handover)):
                 raise RuntimeError("cannot release the lock after a failed acquire(): another thread or task holds it")
-            if held.blocks and not any(map(caller.is_within, held.blocks)):
+            if held.blocks and not holder.has_ended and not any(map(caller.is_within, held.blocks)):
                 self._warn("stays held until the `with` block of another thread or task ends")
                 return
             if has_lost or (failure is not None and not holder.has_ended):

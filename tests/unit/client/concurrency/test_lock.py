@@ -118,7 +118,7 @@ class SharedObjectTests(LockCase):
 
     def test_failed_thread_cannot_release(self):
         lock, results = self.acquired(self.kv.lock("job")), []
-        thread = Thread(target=lambda: results.extend([lock.acquire(False), lock.release()]))
+        thread = Thread(name="worker", target=lambda: results.extend([lock.acquire(False), lock.release()]))
         thread.start()
         thread.join()
         self.failureResultOf(results[1], RuntimeError)
@@ -215,7 +215,7 @@ class BlockTests(LockCase):
 
     def test_block_releases_what_it_has_acquired_again(self):
         for lock in self.both_kinds():
-            for run in self.in_task, lambda call: self.run_now(call()):
+            for run in self.in_task, lambda f: self.run_now(f()), lambda f: self.run_now(copy_context().run(f)):
                 self.run_now(lock.__aenter__())
                 self.run_now(lock.release())
                 run(lock.acquire)
@@ -231,6 +231,10 @@ class BlockTests(LockCase):
             for is_held in True, False:
                 self.run_now(Context().run(lock.__aexit__))
                 self.assertEqual(self.holds(lock), is_held)
+
+    def test_block_that_a_finished_task_has_entered(self):
+        self.run_now(self.in_task(self.kv.lock("job").__aenter__).release())
+        self.assertEqual(self.keys(), [])
 
     def test_exit_without_entry(self):
         """This is what ``ExitStack.push`` does."""
@@ -310,10 +314,12 @@ class SharedLeaseTests(LockCase):
         self.run_now(self.run_now(self.other.__aenter__()).__aexit__())
         self.assertTrue(self.holds(self.holder))
 
-    def test_wait_for_a_task_that_has_ended_is_logged(self):
+    def test_long_wait_on_the_own_lease_is_logged(self):
         self.run_now(self.holder.release())
         self.in_task(self.holder.acquire)
-        waiting = self.warned(self.other.acquire)
+        with self.one_warning():
+            waiting = self.begin(self.other.acquire())
+            self.cluster.advance(12)
         self.assertNoResult(waiting)
         self.run_now(self.holder.release())
         self.successResultOf(waiting)
