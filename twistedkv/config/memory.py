@@ -86,8 +86,9 @@ class MemoryLimit:
         return max(self.size_bytes - used_bytes, 0)
 
     def has_room(self, size_bytes: int) -> bool:
-        """Whether this much can be allocated now, with a fifth of the free memory left for other work."""
-        return size_bytes <= self.free_bytes() * 4 // 5
+        """Whether this much can be allocated now. A quarter of the limit, or half of what is free, stays for writes."""
+        free_bytes = self.free_bytes()
+        return size_bytes <= free_bytes - min(self.size_bytes // 4, free_bytes // 2)
 
     def admits_writes(self, size_bytes: int) -> bool:
         """Whether writes of this size may be pending. Beyond a sixteenth of the limit, two more copies must fit."""

@@ -87,7 +87,8 @@ class TransactionHandler:
         while data := take_fields(message, slice_bytes(self.slicer.size)):
             whole.MergeFromString(data)
             for result in whole.responses:
-                results += (b",", orjson.dumps(_result_of(result)))
+                # The copy frees orjson's buffer, which is ten times as large and counts against `ulimit -d`.
+                results += (b",", memoryview(orjson.dumps(_result_of(result))).tobytes())
             whole.ClearField("responses")
             if reservation is not None:
                 exchange.held_bytes = sum(map(len, results))

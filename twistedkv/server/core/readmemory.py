@@ -492,7 +492,7 @@ class ReadMemory:
             try:
                 awaited = next(steps)
                 while True:
-                    if reservation.wanted_bytes > margin_bytes:
+                    if reservation.wanted_bytes > self.limit.max_read_bytes:
                         free_bytes = self.limit.free_bytes()
                         most_free_bytes = max(most_free_bytes, free_bytes)
                         # A member may have had little free memory before, and the read may need none of it.

@@ -25,7 +25,7 @@ class ResponseTests(SynchronousTestCase):
         self.addCleanup(self.member.stop)
         self.memory = self.member.member.requests.read_memory
         self.memory.limit = MemoryLimit(10 * len(VALUE))
-        self.free_bytes = 3 * len(VALUE)
+        self.free_bytes = 5 * len(VALUE)
         self.patch(MemoryLimit, "free_bytes", lambda _: self.free_bytes)
         for key in (b"a", b"b", b"c", b"d", b"e"):
             self.put(key, VALUE)
@@ -52,7 +52,10 @@ class ResponseTests(SynchronousTestCase):
         self.assert_refused("RangeStream", pb.RangeRequest(**ALL, limit=-1))
 
     def test_the_free_memory_decides(self) -> None:
+        """A quarter of the limit stays free for writes."""
         self.free_bytes = 7 * len(VALUE)
+        self.assert_refused("Range", pb.RangeRequest(**ALL))
+        self.free_bytes = 8 * len(VALUE)
         self.assertEqual(self.read(), 6)
         deletion = self.member.answer("DeleteRange", pb.DeleteRangeRequest(**ALL, prev_kv=True))
         self.assertEqual(len(deletion.prev_kvs), 6)
@@ -87,6 +90,13 @@ class ResponseTests(SynchronousTestCase):
         self.assertEqual(len(self.member.answer("LeaseTimeToLive", request).keys), 1)
         self.put(VALUE, b"", lease=1)
         self.assert_refused("LeaseTimeToLive", request)
+
+    def test_a_read_within_its_share_is_not_ended(self) -> None:
+        self.patch(MemoryLimit, "max_read_bytes", 100 * len(VALUE))
+        self.put(b"a", b"")
+        steps = count()
+        self.patch(MemoryLimit, "free_bytes", lambda _: len(VALUE) // 4 ** next(steps))
+        self.assertEqual(self.read(revision=self.revision), 6)
 
     def test_a_read_ends_when_the_memory_runs_out(self) -> None:
         """The estimate misses the replaced values. Little free memory alone ends no read."""

@@ -109,7 +109,7 @@ class WriteQueuesTests(MemberCase):
         self.assertEqual([result.error is None for result in noisy], [True] * 19 + [False] * 11)
 
     def test_writes_exceed_their_share_while_memory_is_free(self):
-        self.patch(MemoryLimit, "free_bytes", lambda _: 100 * LARGE)
+        self.patch(MemoryLimit, "free_bytes", lambda _: 120 * LARGE)
         self.proposer.write_queues.memory = self.proposer.proposals.memory = MemoryLimit(16 * 10 * LARGE)
         alone = [self.put("noisy", LARGE) for _ in range(30)]
         self.settle()
