@@ -38,6 +38,7 @@ x-member: &member
     - --invitation=/tmp/invitation
     - --
     - --listen-metrics-urls=http://0.0.0.0:2381
+    - --auto-compaction-threshold=80  # deletes the oldest history before the database is full
   healthcheck:
     test: [CMD, python, -Pm, twistedkv.pod.health]
     interval: 10s

@@ -21,6 +21,7 @@ services:
       - --listen-client-urls=https://0.0.0.0:2379
       - --advertise-client-urls=https://localhost:2379
       - --extra-cert-hosts=twistedkv
+      - --auto-compaction-threshold=80  # deletes the oldest history before the database is full
     ports:
       - "127.0.0.1:2379:2379"
     volumes:

@@ -396,7 +396,13 @@ class Config:
     auto_compaction_retention: float = _limits(
         types.RETENTION,
         "How much history to keep: a duration such as 30m, a number of hours, or a number of revisions. Older values "
-        "can no longer be read or restored. 0 disables auto compaction and keeps all history.",
+        "can no longer be read or restored. 0 sets no limit.",
+        default="0",
+    )
+    auto_compaction_threshold: int = _limits(
+        types.PERCENT,
+        "When the database reaches this percentage of --quota-backend-bytes, compact the oldest history, even within "
+        "the retention. The member also clears its NOSPACE alarm once it has room. 80 is recommended; 0 disables both.",
         default="0",
     )
     grpc_keepalive_min_time_s: float = _limits(

@@ -207,6 +207,11 @@ def integer(metavar: str, unit: str, minimum: int, maximum: int) -> ValueType[in
     return ValueType(metavar, f"a whole number of {unit} from {minimum} to {maximum}", parse)
 
 
+def parse_percent(text: str) -> int:
+    """Parse a percentage below 100, such as ``80`` or ``80%``."""
+    return int(matching(r"[0-9]{1,2}")(text.removesuffix("%").strip()))
+
+
 def milliseconds(maximum: int) -> ValueType[int]:
     """A number of milliseconds from 1 to ``maximum``, which can also be written as a duration."""
 
@@ -260,6 +265,7 @@ SECONDS = ValueType("S", "a number of seconds, or a duration such as 5m or 1d", 
 DURATION_OR_ZERO = ValueType(DURATION.metavar, DURATION.expected, parse_duration_or_zero_s)
 SIZE = ValueType("BYTES", "a number of bytes such as 1572864 or 512MiB", parse_size)
 QUOTA = ValueType("BYTES", "a number of bytes such as 8589934592 or 8GiB, or a negative one", parse_quota)
+PERCENT = ValueType("PERCENT", "a whole percentage from 0 to 99, such as 80", parse_percent)
 RETENTION = ValueType("DURATION|N", "a duration, a number of hours or a number of revisions", matching(r"(?s).+"))
 # --auto-compaction-mode says which of these two is meant.
 PERIOD = ValueType("DURATION", "a duration such as 30m or 7d, or a number of hours", parse_period_s)

@@ -178,7 +178,7 @@ def _check_shared_files(*, is_joining: bool, has_data: bool, has_backup_dir: boo
 def _cluster_options(backup_dir: str, *, is_fixed: bool) -> str | None:
     path = layout.CONFIG_FILE
     if not path.exists() or (backup_dir and not is_fixed and not is_edited(path)):
-        return templates.cluster_options(backup_dir)
+        return templates.cluster_options(backup_dir, is_new_cluster=not is_fixed)
     if backup_dir and backup_dir != read_file(KNOWN, str(path)).get("backup-dir"):
         raise InstallError(f"{path} has another backup-dir", _RESTART)
     return None

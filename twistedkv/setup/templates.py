@@ -37,7 +37,7 @@ def drop_in(program: Path, backup_directory: Path | None) -> str:
     return "\n".join([*lines, ""])
 
 
-def cluster_options(backup_dir: str) -> str:
+def cluster_options(backup_dir: str, *, is_new_cluster: bool = True) -> str:
     """The configuration file that all members share."""
     return f"""\
 # Options that are the same on all members. `tkv help configuration` lists all options.
@@ -55,6 +55,10 @@ enable-v2 = false
 
 # How long earlier values stay in the database, for `tkv history` and `tkv revert`.
 auto-compaction-retention = "24h"
+
+# At this percentage of the database's quota, the oldest values are deleted sooner, so that writes can continue.
+# 80 is recommended; 0 disables this.
+auto-compaction-threshold = {80 if is_new_cluster else 0}
 
 # A snapshot is written here every hour, and the changes in between every 10 seconds.
 backup-dir = {json.dumps(backup_dir, ensure_ascii=False)}

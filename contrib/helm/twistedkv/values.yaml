@@ -79,6 +79,10 @@ monitoring:
   alerts: ""
   labels: {}  # labels by which your Prometheus selects both
 
+# At this percentage of the database's quota, the oldest history is deleted, so that writes can continue. 80 is
+# recommended. The default is 0, which disables it, so that an upgrade deletes nothing.
+autoCompactionThreshold: 0
+
 # Additional options for twistedkv, such as --auto-compaction-retention=1h.
 extraArgs: []
 # Additional entries for the container's env and volumeMounts, and for the pod's volumes, for example for a bucket's CA

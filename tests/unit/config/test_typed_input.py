@@ -22,6 +22,15 @@ class DurationTests(SynchronousTestCase):
         self.assertEqual({name: getattr(config, name) for name in options}, dict.fromkeys(options, 172_800))
 
 
+class PercentTests(SynchronousTestCase):
+    def test_compaction_threshold(self):
+        self.assertEqual(load_config({}, {}).auto_compaction_threshold, 0)
+        for text in ("80", "80%", "80 %"):
+            self.assertEqual(load_config({"auto-compaction-threshold": text}, {}).auto_compaction_threshold, 80)
+        for text in ("0.8", "100", "-1", "1GiB"):
+            self.assertRaises(ConfigError, load_config, {"auto-compaction-threshold": text}, {})
+
+
 class FileCase(SynchronousTestCase):
     def setUp(self) -> None:
         directory = Path(self.mktemp()).absolute()

@@ -53,3 +53,8 @@ class ConfigurationTests(SynchronousTestCase):
         config = load_config({"config-file": str(path)}, {})
         self.assertEqual((config.backup_dir, config.enable_v2), (f"/mnt/{AWKWARD}", False))
         self.assertTrue(config.encryption_key_file and config.auto_compaction_retention and config.client_cert_auth)
+
+    def test_only_a_new_cluster_cuts_its_history_short(self):
+        for is_new, percent in ((True, 80), (False, 0)):
+            options = tomllib.loads(templates.cluster_options("/mnt", is_new_cluster=is_new))
+            self.assertEqual(options["auto-compaction-threshold"], percent)

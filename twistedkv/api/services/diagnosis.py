@@ -28,7 +28,7 @@ DATABASE_TIMEOUT_S: Final = 2.0
 
 _COMMON: Final = (
     *("encryption_key_file", "encryption_key_command", "client_cert_auth", "peer_client_cert_auth", "extra_cert_hosts"),
-    *("audit_log", "backup_dir", "auto_compaction_retention"),
+    *("audit_log", "backup_dir", "auto_compaction_retention", "auto_compaction_threshold"),
 )
 _CERTIFICATE_FILES: Final = (
     *("cert_file", "key_file", "trusted_ca_file"),

@@ -17,7 +17,7 @@ from __future__ import annotations
 import os
 import resource
 from bisect import bisect_left
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache, lru_cache
 from time import monotonic
@@ -94,6 +94,8 @@ _COUNTED: Final = {  # The name and help text of each counter, by attribute.
     "sent_bytes": ("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to gRPC clients."),
 }
 
+MARK_S: Final = 10
+
 _DISTRIBUTIONS: Final = {  # The name and help text of each histogram, by attribute.
     "wal_write": ("etcd_disk_wal_write_duration_seconds", "Duration of log writes, without fsync."),
     "wal_fsync": ("etcd_disk_wal_fsync_duration_seconds", "Duration of the log's fsync calls."),
@@ -162,6 +164,28 @@ class Histogram:
         metric.add_sample(f"{metric.name}_count", labels, total)
 
 
+class RecentHistogram(Histogram):
+    """A histogram that also knows the last minute, if :meth:`mark` is called every :data:`MARK_S`."""
+
+    def __init__(self, bounds: Sequence[float]) -> None:
+        super().__init__(bounds)
+        self._marks = deque([self._counts.copy()], maxlen=60 // MARK_S)
+
+    def mark(self) -> None:
+        """Remember the current counts, and forget the oldest."""
+        self._marks.append(self._counts.copy())
+
+    def recent_p99(self) -> float:
+        """The 99th percentile of the last minute, without the largest of several values; 0 if there are none."""
+        counts = [now - before for now, before in zip(self._counts, self._marks[0], strict=True)]
+        rank = max(sum(counts) * 99 // 100, 1)
+        for low, high, count in zip((0.0, *self._bounds), (*self._bounds, self._bounds[-1]), counts, strict=True):
+            if rank <= count:
+                return low + (high - low) * rank / (count + 1)
+            rank -= count
+        return 0.0
+
+
 class OutcomeHistograms:
     """Histograms of operations that succeed or fail."""
 
@@ -224,9 +248,12 @@ class Metrics:
         self.received_bytes = 0
         self.sent_bytes = 0
         self.defragmenting = 0
+        self.threshold_compactions = 0
+        self.threshold_compacted_s = 0.0
+        self.threshold_history_s = 0
         self.wal_write = Histogram(DISK_SECONDS)
-        self.wal_fsync = Histogram(DISK_SECONDS)
-        self.backend_commit = Histogram(DISK_SECONDS)
+        self.wal_fsync = RecentHistogram(DISK_SECONDS)
+        self.backend_commit = RecentHistogram(DISK_SECONDS)
         self.backend_snapshot = Histogram(SNAPSHOT_SECONDS)
         self.backend_defrag = Histogram(DEFRAG_SECONDS)
         self.snapshot_fsync = Histogram(DISK_SECONDS)
@@ -343,6 +370,11 @@ class Metrics:
         self.health_successes += healthy
         self.health_failures += not healthy
 
+    def mark(self) -> None:
+        """See :class:`RecentHistogram`."""
+        self.wal_fsync.mark()
+        self.backend_commit.mark()
+
     def check_done(self, kind: str, name: str, passed: bool) -> None:
         """A check of ``/livez`` or ``/readyz`` was made."""
         self._checks[kind, name, passed] += 1
@@ -356,6 +388,9 @@ class Metrics:
         yield single("etcd_disk_defrag_inflight", "gauge", "Defragmentations in progress.", self.defragmenting)
         for attribute, (name, text) in _DISTRIBUTIONS.items():
             yield histogram(name, text, getattr(self, attribute))
+        for name, recent in (("wal_fsync", self.wal_fsync), ("backend_commit", self.backend_commit)):
+            text = f"99th percentile of etcd_disk_{name}_duration_seconds in the last minute; 0 if idle."
+            yield single(f"twistedkv_disk_{name}_recent_seconds", "gauge", text, recent.recent_p99())
         applies = Metric("etcd_server_apply_duration_seconds", "Time to apply an entry.", "histogram")
         for (version, operation, success), distribution in self._applies.items():
             labels = {"version": version, "op": operation, "success": str(success).lower()}

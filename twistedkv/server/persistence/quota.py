@@ -50,6 +50,7 @@ class DatabaseQuota:
 
     def __post_init__(self) -> None:
         self.size = Size(0, 0)  # The size at the last measurement.
+        self.last_refused_bytes = 0  # The cost of the last write that did not fit.
         self._refused: list[Waiter[Any]] = []  # The writes that wait until the alarm is raised.
         self._refused_bytes = 0
         self._last_error = RepeatedError()
@@ -78,6 +79,7 @@ class DatabaseQuota:
         """Whether a write of about ``cost_bytes`` fits. If not, ``write`` fails after the alarm was raised."""
         if self.limit_bytes <= 0 or self.estimated_bytes + cost_bytes < self.limit_bytes:
             return True
+        self.last_refused_bytes = cost_bytes
         if self._refused_bytes >= MAX_REFUSED_BYTES:  # Without a quorum, the alarm takes the whole request timeout.
             write.fail(NoSpaceError())
             return False

@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred, succeed
 
 from twistedkv.config.options import CompactionMode, Config
 from twistedkv.protocols.peer.identity import LEASES_INTERNAL_PATH, LEASES_PATH
-from twistedkv.scheduling.periodic import PeriodicTask
+from twistedkv.scheduling.periodic import PeriodicCall, PeriodicTask
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.segments import options_of
@@ -23,6 +23,7 @@ from twistedkv.server.lease.peerapi import LeaseSite
 from twistedkv.server.member import Member
 from twistedkv.server.membership.peerapi import ClusterSite
 from twistedkv.server.membership.reconfiguration import PROMOTE_PATH, Reconfiguration
+from twistedkv.server.metrics.metrics import MARK_S
 from twistedkv.server.peersite import PeerSite
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.tasks.autocompaction import PeriodicCompaction, RevisionCompaction
@@ -33,6 +34,7 @@ from twistedkv.server.tasks.keymemory import KeyMemoryCheck
 from twistedkv.server.tasks.publish import publish
 from twistedkv.server.tasks.revisiontimes import TimeCorrection
 from twistedkv.server.tasks.scrub import DatabaseScrubber
+from twistedkv.server.tasks.thresholdcompaction import ThresholdCompaction
 from twistedkv.server.tasks.v2expiry import V2Expiry
 from twistedkv.storage.encryption.database import EncryptedBackend
 from twistedkv.storage.encryption.sources import keyring_of
@@ -41,7 +43,7 @@ from twistedkv.storage.encryption.sources import keyring_of
 class BackgroundTasks(MultiService):
     """The periodic tasks of a member, as named services. Start them after the member. Most only act on the leader.
 
-    There is a child named ``auto-compaction`` only if the options enable automatic compaction, and one named
+    The children ``auto-compaction`` and ``threshold-compaction`` exist only if the options enable them, and
     ``key-memory`` only under a memory limit.
     """
 
@@ -104,6 +106,7 @@ class BackgroundTasks(MultiService):
         self._add("corruption-check", self._check)
         self._add("compaction-hash-check", hash_check)
         self._add("v2-expiry", expiry)
+        self._add("recent-latency", PeriodicCall(clock, MARK_S, member.host.metrics.mark))
         self._add("scrub", DatabaseScrubber(state.database, clock))
         self._add("time-correction", TimeCorrection(state.database, clock))
         if config.memory:
@@ -111,8 +114,17 @@ class BackgroundTasks(MultiService):
         retention = config.auto_compaction_retention
         if retention:
             kind = RevisionCompaction if config.auto_compaction_mode is CompactionMode.REVISION else PeriodicCompaction
-            compaction = kind(retention=retention, store=applier.store, node=node, proposer=proposer, clock=clock)
+            compaction = kind(
+                retention=retention,
+                store=applier.store,
+                node=node,
+                proposer=proposer,
+                clock=clock,
+                database=state.database,
+            )
             self._add("auto-compaction", compaction)
+        if config.auto_compaction_threshold:
+            self._add("threshold-compaction", ThresholdCompaction(member))
 
     def _add(self, name: str, task: PeriodicTask) -> None:
         task.setName(name)
@@ -130,6 +142,8 @@ class BackgroundTasks(MultiService):
         await self._publishing
         if self._checks_initially:
             await self._check.check_initially()
+        if isinstance(compaction := self.namedServices.get("auto-compaction"), PeriodicCompaction):
+            compaction.check_now()  # The member may stop again before the first interval has passed.
 
     def stopService(self) -> Deferred[Any]:
         """Stop the periodic tasks and cancel :meth:`become_ready`, without waiting. May be called twice."""

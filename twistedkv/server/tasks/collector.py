@@ -85,6 +85,7 @@ class MemberMetrics(Collector):
             ("etcd_debugging_server_lease_expired_total", "Expired leases.", leases.expired),
         ):
             yield single(name, "counter", text, value)
+        yield from self._threshold_metrics()
         build = {"version": twistedkv.__version__, "python": platform.python_version()}
         yield single("twistedkv_build_info", "gauge", "Versions of twistedkv and Python.", 1, build)
         cluster_version = applier.cluster_version.rpartition(".")[0]
@@ -116,3 +117,14 @@ class MemberMetrics(Collector):
         for reason, count in reconfiguration.not_promoted.items():
             failures.add_sample(failures.name, {"Reason": reason}, count)
         yield failures
+
+    def _threshold_metrics(self) -> Iterator[Metric]:
+        metrics, percent = self._member.host.metrics, self._member.config.auto_compaction_threshold
+        text = "Percentage of the quota at which history is cut short; 0 if it never is."
+        yield single("twistedkv_auto_compaction_threshold", "gauge", text, percent)
+        text = "Compactions that this member has proposed because its database reached the threshold."
+        yield single("twistedkv_threshold_compactions_total", "counter", text, metrics.threshold_compactions)
+        text = "Unix time of this member's last compaction at the threshold."
+        yield single("twistedkv_threshold_compaction_timestamp_seconds", "gauge", text, metrics.threshold_compacted_s)
+        text = "History that this member's last compaction at the threshold has left; 0 if unknown."
+        yield single("twistedkv_threshold_compaction_history_seconds", "gauge", text, metrics.threshold_history_s)

@@ -121,6 +121,9 @@ spec:
             - --backup-every={{ $.Values.backup.every }}
             - --backup-keep={{ $.Values.backup.keep }}
             {{- end }}
+            {{- with .Values.autoCompactionThreshold }}
+            - --auto-compaction-threshold={{ . }}
+            {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}

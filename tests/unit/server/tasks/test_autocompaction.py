@@ -8,10 +8,12 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.members.wires import WiredCase
 from twistedkv.errors import CompactedError, RequestTimeoutError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.raft.messages import Role
 from twistedkv.server.tasks.autocompaction import AutoCompaction, PeriodicCompaction, RevisionCompaction
+from twistedkv.server.tasks.background import BackgroundTasks
 
 
 class AutoCompactionTests(SynchronousTestCase):
@@ -91,3 +93,48 @@ class AutoCompactionTests(SynchronousTestCase):
         self.store.revision = 250
         self.clock.pump([300, 300])
         self.assertEqual(self.compacted, [150])
+
+
+class RetentionAcrossRestartsTests(WiredCase):
+    """A member that keeps 24 s of history, and never runs for that long."""
+
+    def setUp(self):
+        super().setUp()
+        self.clock.advance(1000)
+        (self.own,) = self.cluster(1, auto_compaction_retention="24s")
+        self.stop(self.own)
+
+    def run_once(self, seconds, *, after_s=0):
+        """Start after a pause, write one revision a second, and stop. Returns how many revisions are left."""
+        self.clock.advance(after_s)
+        tasks = BackgroundTasks(self.start(self.own))
+        tasks.startService()
+        ready = []
+        Deferred.fromCoroutine(tasks.become_ready()).addCallback(ready.append)
+        self.until(lambda: ready)
+        self.run_for(0.01)
+        for _ in range(seconds):
+            self.done(self.own.put(b"k"))
+            self.run_for(1)
+        tasks.stopService()
+        self.stop(self.own)
+        store = self.own.member.state.applier.store
+        return store.revision - max(store.compacted, 1)
+
+    def test_one_period_is_kept(self):
+        for _ in range(4):
+            self.run_once(10)
+        self.assertIn(self.run_once(0), (24, 25))
+
+    def test_clock_has_jumped_ahead(self):
+        """Recent history stays, also at later starts, when revisions have the wrong time."""
+        self.run_once(12)
+        self.assertEqual(self.run_once(2, after_s=10**8), 14)
+        self.assertEqual(self.run_once(2), 16)
+        self.assertEqual(self.run_once(0), 16)
+
+    def test_revisions_of_unknown_age_are_kept(self):
+        """Those of an import from etcd have no times."""
+        self.run_once(10)
+        self.own.backend.replace_times(0, [self.own.backend.last_time()])
+        self.assertEqual(self.run_once(10), 20)

@@ -28,6 +28,7 @@ class BackgroundTasksTests(PlayedCase):
             "corruption-check",
             "compaction-hash-check",
             "v2-expiry",
+            "recent-latency",
             "scrub",
             "time-correction",
             "auto-compaction",
@@ -45,6 +46,20 @@ class BackgroundTasksTests(PlayedCase):
             self.apply(put=PutRequest(key=b"k"))
         self.clock.advance(300)
         self.assertEqual(self.applier.store.compacted, 4)
+
+    def test_threshold_is_off_by_default(self):
+        self.assertRaises(KeyError, self.start(auto_compaction_retention="1h").getServiceNamed, "threshold-compaction")
+        self.assertTrue(self.start(auto_compaction_threshold="80").getServiceNamed("threshold-compaction").running)
+
+    def test_slow_syncs_count_for_a_minute(self):
+        self.start()
+        syncs = self.member.host.metrics.wal_fsync
+        syncs.observe_equal(0.3, 50)
+        self.clock.pump([10] * 5)
+        syncs.observe_equal(0.003, 50)
+        self.assertTrue(0.256 < syncs.recent_p99() < 0.512)
+        self.clock.advance(10)
+        self.assertTrue(0.002 < syncs.recent_p99() < 0.004)
 
     def test_stop_before_the_member_is_ready(self) -> None:
         """A stop ends the wait for a quorum."""
