@@ -51,8 +51,9 @@ groups:
         annotations:
           summary: Cluster {{ $labels.job }} has no leader and accepts no writes.
           description: >-
-            More than half of the members must be running and able to reach each other. Start the stopped members; `tkv
-            doctor` lists them. If too many are permanently lost, `tkv help clustering quorum` explains what to do.
+            This also fires if Prometheus reaches no member, so run `tkv doctor` on a member's machine. More than half
+            of the members must be running and able to reach each other. Start the stopped members. Only if too many are
+            permanently lost, see `tkv help clustering quorum`.
 
       - alert: KVMemberDown
         # Fires when a member has not responded for 3 minutes.
@@ -135,20 +136,21 @@ groups:
             --log-in-storage, check the database server and the network to it instead.
 
       - alert: KVDatabaseNearQuota
-        # Fires when the database uses more than 80 % of its quota.
+        # Fires when the database uses more than 80 % of its quota, and more than its compaction threshold.
         expr: >-
           (twistedkv_database_quota_used_bytes or etcd_mvcc_db_total_size_in_bytes)
           / (etcd_server_quota_backend_bytes > 0) > 0.8
+          unless 100 * twistedkv_database_quota_used_bytes / etcd_server_quota_backend_bytes
+          < twistedkv_auto_compaction_threshold
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: The database of {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota.
           description: >-
-            A full database accepts no more writes. Delete old revisions with `tkv compaction REVISION`, with
-            the revision that `tkv endpoint status -w fields` shows, and release their space with `tkv
-            defrag --cluster`. To prevent it, set --auto-compaction-retention=1h. If the keys themselves need the space,
-            restart each member with a larger --quota-backend-bytes.
+            A full database accepts no more writes. Restart each member with a larger --quota-backend-bytes, or with
+            --auto-compaction-threshold=80, which deletes only as much history as necessary. etcd lacks that option;
+            try `tkv defrag --cluster`, which deletes nothing. `tkv help maintenance` has the other remedies.
 
       - alert: KVDatabaseBloated
         # Fires when the files of the database are larger than its quota, and more than half of them is unused.
@@ -204,9 +206,9 @@ groups:
         annotations:
           summary: The database of {{ $labels.job }} is full and accepts no writes.
           description: >-
-            Delete keys that are not needed, delete old revisions with `tkv compaction REVISION`, and release
-            their space with `tkv defrag --cluster`. Or restart each member with a larger
-            --quota-backend-bytes. Then allow writes again with `tkv alarm disarm`.
+            `tkv doctor` shows whether it is still full, and how to make room, for example with a larger
+            --quota-backend-bytes. Then allow writes again with `tkv alarm disarm`. With
+            --auto-compaction-threshold=80, twistedkv deletes the oldest history and clears the alarm automatically.
 
       - alert: KVDataCorrupt
         # Fires when a corruption check has found that the members' data differs.
@@ -217,9 +219,9 @@ groups:
         annotations:
           summary: The data of member {{ $labels.server_id }} of {{ $labels.job }} differs from that of the others.
           description: >-
-            The cluster accepts no writes. `tkv endpoint hashkv --cluster` shows which member differs. Stop that
-            member, allow writes again with `tkv alarm disarm`, and replace it with an empty one; see `tkv member
-            replace --help`.
+            The cluster accepts no writes. `tkv endpoint hashkv --cluster` shows which member differs from the majority;
+            it may not be the one that the alarm names. Stop that member, keep a copy of its data, allow writes again
+            with `tkv alarm disarm`, and replace it with an empty one; see `tkv member replace --help`.
 
       - alert: KVProposalsFail
         # Fires when writes have been failing for 10 minutes.

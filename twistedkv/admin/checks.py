@@ -25,9 +25,9 @@ from twistedkv.admin.facts import (
     with_status,
 )
 from twistedkv.admin.latency import check_disks, check_round_trips
-from twistedkv.admin.links import as_peers_see, check_links
+from twistedkv.admin.links import as_peers_see, check_links, is_running
 from twistedkv.admin.probe import STANDBY_WAITS
-from twistedkv.admin.space import check_space, commands_to_free_space
+from twistedkv.admin.space import advice_for_alarm, check_space
 from twistedkv.admin.stuck import check_stuck
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
 from twistedkv.config.joining import REPLICA_SUFFIX
@@ -70,6 +70,7 @@ def status_refused(member: MemberFacts) -> Finding:
 
 def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
     voters, up, quorum = count_votes(facts.members)
+    running = sum(is_running(member, facts.members) for member in facts.members if not member.is_learner)
     statuses = [status for _, status in with_status(facts)]
     for member in facts.members:
         if member.is_replica and not member.is_up:
@@ -80,15 +81,14 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
             advice = "Add the URL of the process that serves to --endpoints, and to --advertise-client-urls"
             yield Finding(Severity.PROBLEM, f"only a standby of {member.label} responds", advice)
         elif not member.is_up and not waits_for_v2(member.member_id, statuses):
-            advice = as_peers_see(member, facts) + _advice_to_start(member, can_change_members=up >= quorum)
+            advice = as_peers_see(member, facts)
+            if member.has_started and is_running(member, facts.members):
+                advice += "Check that this machine can reach its client URL, and check its log"
+            else:
+                advice += _advice_to_start(member, can_change_members=up >= quorum)
             yield Finding(Severity.PROBLEM, f"{member.label} does not respond: {member.error}", advice)
     if up < quorum:
-        text = f"no quorum: only {up} of {voters} voting members respond, so writes are impossible"
-        advice = (
-            f"Start members until {quorum} are running. If their data is lost, start a remaining member once with "
-            "--force-new-cluster, or restore a snapshot: see tkv help clustering quorum"
-        )
-        yield Finding(Severity.PROBLEM, text, advice)
+        yield _too_few_respond(facts, running)
     elif voters == 1 and STANDBY_WAITS in facts.standbys.values():
         yield Finding(Severity.OK, "the only member responds, and has a standby")
     elif voters == 1:
@@ -97,7 +97,7 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
         yield Finding(
             Severity.WARNING, text, f"Add two members with `tkv member invite NAME`, unless this is a test{standby}"
         )
-    elif up == quorum and up < voters:
+    elif running == quorum and running < voters:
         yield Finding(Severity.WARNING, "the cluster does not survive another failure", "Start the other members first")
     elif voters % 2 == 0:
         survived = (voters - 1) // 2
@@ -105,6 +105,27 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
         yield Finding(Severity.WARNING, text, f"Add a member to survive {_failure_count(survived + 1)}")
     elif up == voters:
         yield Finding(Severity.OK, f"all {voters} voting members respond")
+
+
+def _too_few_respond(facts: ClusterFacts, running: int) -> Finding:
+    """The finding if no majority responds to us, which alone does not show that the quorum is lost."""
+    voters, up, quorum = count_votes(facts.members)
+    responding = f"only {up} of {voters} voting members respond"
+    elsewhere = "Run this on a machine that reaches the client URLs of all members, or add them to --endpoints"
+    if facts.alarms is not None:
+        return Finding(Severity.WARNING, f"the cluster has a quorum and commits requests, but {responding}", elsewhere)
+    witnesses = [member for member in facts.members if member.has_leader is False or member.write_error]
+    if not witnesses:
+        return Finding(Severity.PROBLEM, f"{responding}, and the quorum could not be tested", elsewhere)
+    text = f"no quorum: {responding}, and writes through {names_of(witnesses)} are impossible"
+    if running >= quorum:
+        return Finding(Severity.PROBLEM, text, "Enough members are running. Check their logs, and run this again")
+    advice = (
+        "Check the other members on their own machines: behind a network partition, they may have a quorum. Start "
+        f"members until {quorum} are running. Only if their data is lost, start a remaining member once with "
+        "--force-new-cluster, or restore a snapshot: see tkv help clustering quorum"
+    )
+    return Finding(Severity.PROBLEM, text, advice)
 
 
 def _check_learners(facts: ClusterFacts) -> Iterator[Finding]:
@@ -127,6 +148,8 @@ def _check_learners(facts: ClusterFacts) -> Iterator[Finding]:
             )
         elif not member.is_up:
             advice = f"The other members do not need it. Start it, or run {remove}"
+            if is_running(member, facts.members):
+                advice = "The other members reach it. Check that this machine can reach its client URL"
             yield Finding(Severity.WARNING, f"the replica {name} does not respond: {member.error}", advice)
         elif member.is_stuck or member.write_error:
             continue  # check_stuck() reports this.
@@ -177,7 +200,7 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
     leaders = {leader for member, leader in views if not member.is_stuck} or {leader for _, leader in views}
     names = {member.member_id: member.label for member in facts.members}
     _, up, quorum = count_votes(facts.members)
-    if up < quorum:
+    if up < quorum and facts.alarms is None:
         return  # The lost quorum has been reported already, and explains why there is no leader.
     if leaders == {0} or not leaders:
         advice = "Check that the members can reach each other at their peer URLs, and check their logs"
@@ -252,14 +275,16 @@ def _check_alarms(facts: ClusterFacts) -> Iterator[Finding]:
         name = names.get(alarm.memberID, f"{alarm.memberID:x}")
         if alarm.alarm == pb.NOSPACE:
             text = f"{name} has exceeded its quota, so the cluster rejects writes"
+            yield Finding(Severity.PROBLEM, text, advice_for_alarm(alarm.memberID, facts))
+        elif alarm.alarm == pb.CORRUPT:
+            # The periodic check names each member that differs from the leader, even if the leader is the corrupt one.
+            text = f"the data of {name if alarm.memberID else 'a member'} differs from that of another member"
             advice = (
-                f"Run {commands_to_free_space(facts)}, then `tkv alarm disarm`. If the keys themselves need the "
-                "space, first delete some and run doctor again, or increase --quota-backend-bytes"
+                "The alarm does not show which data is right, so run `tkv endpoint hashkv --cluster`. If a member "
+                "differs from the majority, stop it, keep a copy of its data, and run `tkv member replace NAME`. Then "
+                "run `tkv alarm disarm`"
             )
             yield Finding(Severity.PROBLEM, text, advice)
-        elif alarm.alarm == pb.CORRUPT:
-            text = f"the data of {name} differs from that of the other members"
-            yield Finding(Severity.PROBLEM, text, f"Stop it, and run `tkv member replace {alarm.memberID:x}`")
     if facts.alarms is not None and not facts.alarms:
         yield Finding(Severity.OK, "no alarms")
 

@@ -115,6 +115,12 @@ class MemberFacts:
         return self.status is not None or self.refuses
 
     @property
+    def has_leader(self) -> bool | None:
+        """Whether the member knows a leader; None if it returns neither its status nor its metrics."""
+        known = self.status.leader if self.status is not None else self.metrics.get("etcd_server_has_leader", None)
+        return None if known is None else bool(known)
+
+    @property
     def is_stuck(self) -> bool:
         """Whether the member reports that it cannot write its log or cannot apply changes."""
         return bool(self.reason_for(LOG_FAILS) or self.reason_for(APPLY_WAITS))
@@ -325,9 +331,6 @@ class _Writes:
 
 async def _try_writes(channel: Channel, members: Sequence[MemberFacts], timeout_s: float | None) -> _Writes:
     """List the alarms at each member. That changes nothing, but must be written, committed and applied like a put."""
-    _, up, quorum = count_votes(members)
-    if up < quorum:
-        return _Writes(None, {})  # The requests would time out.
     ids = {
         member.endpoints[0]: member.member_id
         for member in members

@@ -121,6 +121,7 @@ def check_hashes(hash_round: HashRound, names: Mapping[int, str]) -> Iterator[Fi
     text = f"the data of {differing} differs from that of {usual} at revision {revision}"
     if len(majority) > len(others):
         advice = "Stop and replace " + " and ".join(f"{names[peer]} (`tkv member replace {peer:x}`)" for peer in others)
+        advice += ". Keep a copy of that data: if the other members have lost theirs, it is the only one"
     else:
         advice = "Compare their keys to find out which are correct, and replace the others: `tkv member replace NAME`"
     yield Finding(Severity.PROBLEM, text, advice)

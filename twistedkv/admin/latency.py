@@ -97,30 +97,38 @@ def check_disks(facts: ClusterFacts) -> Iterator[Finding]:
             )
             text = f"the load and disk latency of {member.label} are unknown: {member.probe_error}"
             yield Finding(Severity.WARNING, text, advice)
-    syncs = list(_check_writes(facts, "log syncs", "etcd_disk_wal_fsync_duration_seconds", _MAX_SYNC_S, _log_advice))
+    syncs = list(_check_writes(facts, "log syncs", "wal_fsync", _MAX_SYNC_S, _log_advice))
     yield from syncs
     are_syncs_slow = any(finding.level is not Severity.OK for finding in syncs)
-    name = "etcd_disk_backend_commit_duration_seconds"
-    for finding in _check_writes(facts, "database commits", name, _MAX_COMMIT_S, _database_advice):
+    for finding in _check_writes(facts, "database commits", "backend_commit", _MAX_COMMIT_S, _database_advice):
         if finding.level is not Severity.OK or not are_syncs_slow:
             yield finding
 
 
 def _check_writes(
-    facts: ClusterFacts, operation: str, metric: str, limit_s: float, advice_for: Callable[[MemberFacts], str]
+    facts: ClusterFacts, operation: str, name: str, limit_s: float, advice_for: Callable[[MemberFacts], str]
 ) -> Iterator[Finding]:
-    measured = [member for member, _ in with_status(facts) if member.metrics.get(f"{metric}_count", 0) >= _MIN_WRITES]
-    took_s = [member.metrics.quantile_s(metric, 0.99) or 0.0 for member in measured]
+    histogram = f"etcd_disk_{name}_duration_seconds"
     slow: dict[str, list[str]] = {}  # The descriptions of the slow members, by advice.
-    for member, p99_s in zip(measured, took_s, strict=True):
-        if p99_s > limit_s:
-            slow.setdefault(advice_for(member), []).append(f"{member.label} up to {p99_s * 1000:.0f} ms")
+    others: dict[str, list[tuple[float, MemberFacts]]] = {}  # The other members with their times, by period.
+    for member, _ in with_status(facts):
+        if member.metrics.get(f"{histogram}_count", 0) < _MIN_WRITES:
+            continue
+        # This is None for etcd and releases before 1.3, and 0 for an idle member, whose disk may have recovered.
+        recent_s = member.metrics.get(f"twistedkv_disk_{name}_recent_seconds", None)
+        p99_s = recent_s or member.metrics.quantile_s(histogram, 0.99) or 0.0
+        period = "in the last minute" if recent_s else "since the start"
+        if p99_s > limit_s and recent_s != 0:
+            slow.setdefault(advice_for(member), []).append(f"{member.label} up to {p99_s * 1000:.0f} ms {period}")
+        else:
+            period += " (none in the last minute)" if recent_s == 0 else ""
+            others.setdefault(period, []).append((p99_s, member))
     for advice, members in slow.items():
         text = f"{operation} are slow: {', '.join(members)}; they should take at most {limit_s * 1000:.0f} ms"
         yield Finding(Severity.WARNING, text, advice)
-    if measured and not slow:
-        text = f"99 % of the {operation} take at most {max(took_s) * 1000:.0f} ms"
-        yield Finding(Severity.OK, text + only_on(measured, facts))
+    for period, measured in () if slow else others.items():
+        text = f"99 % of the {operation} take at most {max(p99_s for p99_s, _ in measured) * 1000:.0f} ms {period}"
+        yield Finding(Severity.OK, text + only_on([member for _, member in measured], facts))
 
 
 def _log_advice(member: MemberFacts) -> str:

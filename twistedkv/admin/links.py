@@ -64,12 +64,18 @@ def check_links(facts: ClusterFacts) -> Iterator[Finding]:
         yield Finding(Severity.OK, f"the links between {who} work in both directions")
 
 
+def is_running(member: MemberFacts, members: Sequence[MemberFacts]) -> bool:
+    """Whether a member responds to us or to another member. Through a tunnel, for example, we reach only one."""
+    directions = (_Direction(other, member) for other in members)
+    return member.is_up or any(link.works if link.tests else link.is_connected for link in directions)
+
+
 def as_peers_see(silent: MemberFacts, facts: ClusterFacts) -> str:
     """Describe the other members' links to a member that does not respond to clients; empty if none was tested."""
     directions = [_Direction(member, silent) for member in facts.members]
     reaching = names_of(direction.source for direction in directions if direction.works)
     if reaching:
-        return f"Its peer port responds to {reaching}, so check its log and its client URL first. "
+        return f"Its peer port responds to {reaching}, so it is running. "
     for direction in directions:
         for link in direction.tests:
             return f"{direction.source.label} cannot reach it at {link.url} either: {link.error}. "

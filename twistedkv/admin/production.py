@@ -12,6 +12,7 @@ from typing import Final
 
 from twistedkv.admin.facts import RENEWAL_ENABLED, ClusterFacts, Finding, MemberFacts, Severity, count_votes, names_of
 from twistedkv.admin.probe import STANDBY_WAITS
+from twistedkv.admin.space import THRESHOLD
 from twistedkv.admin.v2 import V2_ADVICE, V2_RISK
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 
@@ -90,7 +91,13 @@ def _backups(members: Sequence[MemberFacts]) -> Finding:
 
 
 def _compaction(members: Sequence[MemberFacts], now_s: float) -> Finding:
-    missing = _without([member for member in members if not member.is_learner], "twistedkv_auto_compaction_retention")
+    voters = [member for member in members if not member.is_learner and not member.metrics.get(THRESHOLD, 0)]
+    missing = _without(voters, "twistedkv_auto_compaction_retention")
+    disabled = names_of(member for member in voters if member.metrics.get(THRESHOLD, None) == 0)
+    if not missing and disabled:
+        text = f"automatic compaction is on, but frequent writes can fill the quota of {disabled} within the retention"
+        advice = "Set --auto-compaction-threshold=80, which then deletes the oldest history instead of stopping writes"
+        return Finding(Severity.OK, text, advice)
     if not missing:
         return Finding(Severity.OK, "automatic compaction is on")
     last_s = max(member.metrics.get("etcd_debugging_mvcc_db_compaction_last", 0) for member in members)
@@ -100,7 +107,8 @@ def _compaction(members: Sequence[MemberFacts], now_s: float) -> Finding:
             Severity.WARNING, text, "Unless a client such as Kubernetes does it, set --auto-compaction-retention"
         )
     text = f"there is no automatic compaction on {missing}, so the history grows until the quota stops all writes"
-    return Finding(Severity.PROBLEM, text, "Restart each with --auto-compaction-retention=168h, which keeps a week")
+    advice = "Restart each with --auto-compaction-retention=168h, which keeps a week"
+    return Finding(Severity.PROBLEM, text, advice + (", and --auto-compaction-threshold=80" if disabled else ""))
 
 
 def _users(has_users: bool | None) -> Finding:

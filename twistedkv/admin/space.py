@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from twistedkv.admin.ages import age_text
 from twistedkv.admin.facts import ClusterFacts, Finding, MemberFacts, Severity, only_on, with_status
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
@@ -14,6 +15,10 @@ _FULL: Final = 0.8  # A warning is given when this fraction of the quota is used
 # of the quota, or more than _WASTED_BYTES.
 _WASTED: Final = 0.5
 _WASTED_BYTES: Final = 100_000_000
+_LARGE_WRITE_BYTES: Final = 1_600_000  # A little more than the default of --max-request-bytes.
+_CUT_LATELY_S: Final = 86_400.0
+
+THRESHOLD: Final = "twistedkv_auto_compaction_threshold"
 
 
 def quota_used_bytes(member: MemberFacts, status: pb.StatusResponse) -> int:
@@ -29,20 +34,70 @@ def commands_to_free_space(facts: ClusterFacts) -> str:
     return f"{compaction}`tkv defrag --cluster`"
 
 
+def advice_for_alarm(member_id: int, facts: ClusterFacts) -> str:
+    """What is left to do about a member's NOSPACE alarm."""
+    disarm = "run `tkv alarm disarm`"
+    member = next((member for member in facts.members if member.member_id == member_id), None)
+    if member is None:
+        return f"That member has been removed, so {disarm}"
+    if member.status is None or not (quota := _quota_bytes(member, member.status)):
+        return f"Its space could not be checked. Once it has room, {disarm}; see tkv help maintenance"
+    if quota < 0 or quota_used_bytes(member, member.status) < max(_FULL * quota, 0.99 * quota - _LARGE_WRITE_BYTES):
+        return f"It has room again, so {disarm}"
+    return f"{_advice_to_make_room(member, member.status, facts)}. Then {disarm}"
+
+
+def _quota_bytes(member: MemberFacts, status: pb.StatusResponse) -> float:
+    return status.dbSizeQuota or member.metrics.get("etcd_server_quota_backend_bytes", 0)
+
+
+def _advice_to_make_room(member: MemberFacts, status: pb.StatusResponse, facts: ClusterFacts) -> str:
+    """The remedies for a nearly full database, beginning with those that delete the least."""
+    if status.dbSizeInUse < _FULL * _quota_bytes(member, status):  # In etcd, unused space counts against the quota.
+        return "Run `tkv defrag --cluster`, which frees enough space and deletes nothing"
+    threshold = member.metrics.get(THRESHOLD, None)  # etcd and releases before 1.3 lack the option.
+    if threshold:
+        return "Its history is compacted automatically. If this remains, increase --quota-backend-bytes, or delete keys"
+    advice = "Increase --quota-backend-bytes"
+    if threshold is not None:
+        advice += ", or set --auto-compaction-threshold=80, which deletes only as much history as necessary"
+    return (
+        f"{advice}. If you need none of the history, run {commands_to_free_space(facts)} instead. If the keys "
+        "themselves need the space, first delete some and run doctor again"
+    )
+
+
+def _check_history(facts: ClusterFacts) -> Iterator[Finding]:
+    """Report the last compaction at a member's threshold."""
+    name = "twistedkv_threshold_compaction"
+    cuts = ((member.metrics.get(f"{name}_timestamp_seconds", 0), member) for member in facts.members)
+    cut_s, member = max(cuts, key=lambda cut: cut[0], default=(0, None))
+    ago_s = max(facts.now.timestamp() - cut_s, 0)
+    if member is not None and ago_s < _CUT_LATELY_S:
+        left_s = member.metrics.get(f"{name}_history_seconds", 0)
+        revisions = facts.revision - member.metrics.get("etcd_debugging_mvcc_compact_revision", 0) + 1
+        text = (
+            f"history was cut short{f' to {age_text(left_s)}' if left_s else ''}, because {member.label} reached "
+            f"--auto-compaction-threshold {age_text(ago_s)} ago; {revisions:,.0f} revisions are left"
+        )
+        advice = "To keep more, increase --quota-backend-bytes. `tkv top` shows which keys change most often"
+        yield Finding(Severity.WARNING, text, advice)
+
+
 def check_space(facts: ClusterFacts) -> Iterator[Finding]:
     """Report databases that are nearly full, or bloated."""
+    yield from _check_history(facts)
     highest = 0.0
     measured = []
     for member, status in with_status(facts):
-        quota = status.dbSizeQuota or member.metrics.get("etcd_server_quota_backend_bytes", 0)
+        quota = _quota_bytes(member, status)
         share = quota_used_bytes(member, status) / quota if quota > 0 else 0.0
         highest = max(highest, share)
         if quota > 0:
             measured.append(member)
-        if share >= _FULL:
+        if share >= max(_FULL, member.metrics.get(THRESHOLD, 0) / 100):
             text = f"{member.label} uses {share:.0%} of its quota of {size_text(int(quota))}"
-            advice = f"Run {commands_to_free_space(facts)}, or increase --quota-backend-bytes"
-            yield Finding(Severity.WARNING, text, advice)
+            yield Finding(Severity.WARNING, text, _advice_to_make_room(member, status, facts))
         wasted = status.dbSize - status.dbSizeInUse
         if wasted > _WASTED * status.dbSize and (wasted > _WASTED_BYTES or wasted > _WASTED * quota > 0):
             text = f"{size_text(wasted)} of the {size_text(status.dbSize)} in the database of {member.label} are unused"

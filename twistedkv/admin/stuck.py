@@ -13,12 +13,16 @@ from twistedkv.storage.backend import BACKLOG_BYTES, BACKLOG_ROWS
 
 # These phrases occur in the errors of the operating system, SQLite, PostgreSQL and MySQL.
 _DISK_FULL: Final = re.compile(r"no space left|disk (is )?full|table .* is full|disk quota exceeded", re.IGNORECASE)
+_DISK_FULL_ADVICE: Final = (
+    "Find the full disk with `df -h`, and enlarge it or delete other files, but none of the member's. It then recovers "
+    "without a restart. If the database itself has filled the disk, see tkv help maintenance"
+)
 
 
 def check_stuck(facts: ClusterFacts) -> Iterator[Finding]:
     """Report stuck members, once each, because a member's log and database are usually on the same disk or server."""
     for member in facts.members:
-        finding = _reported_by(member, facts.revision)
+        finding = _reported_by(member)
         if finding is not None:
             yield finding
     voters, up, quorum = count_votes(facts.members)
@@ -38,7 +42,7 @@ def check_stuck(facts: ClusterFacts) -> Iterator[Finding]:
             yield Finding(level, f"{member.label} responds, but a write through it fails: {member.write_error}", advice)
 
 
-def _reported_by(member: MemberFacts, revision: int) -> Finding | None:
+def _reported_by(member: MemberFacts) -> Finding | None:
     name = member.label
     database = member.reason_for(DATABASE_FAILS)
     log = member.reason_for(LOG_FAILS)
@@ -53,7 +57,7 @@ def _reported_by(member: MemberFacts, revision: int) -> Finding | None:
     if database:
         advice = f"Repair the database. There is no need to restart {name}, which recovers automatically"
         if _DISK_FULL.search(database):
-            advice = _advice_to_free_space(revision)
+            advice = _DISK_FULL_ADVICE
         advice += f". Until it recovers, the member {_without_database(member)}"
         return Finding(Severity.PROBLEM, f"the database of {name} rejects writes: {database}", advice)
     if log:
@@ -62,20 +66,12 @@ def _reported_by(member: MemberFacts, revision: int) -> Finding | None:
             "is in a database, start that and its standby. It then recovers automatically"
         )
         if _DISK_FULL.search(log):
-            advice = _advice_to_free_space(revision)
+            advice = _DISK_FULL_ADVICE
         return Finding(Severity.PROBLEM, f"{name} cannot write its write-ahead log: {log}", advice)
     if applying:
         advice = "Check its database, and see its log. The member recovers automatically when the database responds"
         return Finding(Severity.PROBLEM, f"{name} cannot apply changes: {applying}", advice)
     return None
-
-
-def _advice_to_free_space(revision: int) -> str:
-    return (
-        "Find the full disk with `df -h`, and enlarge it or delete other files, but none of the member's. It then "
-        f"recovers without a restart. To shrink the database afterwards, run `tkv compaction {revision}`, which "
-        "deletes the history, and `tkv defrag --cluster`"
-    )
 
 
 def _without_database(member: MemberFacts) -> str:

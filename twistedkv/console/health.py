@@ -21,7 +21,11 @@ def health_of(members: Sequence[MemberFacts]) -> ClusterHealth:
     voters, up, quorum = count_votes(members)
     responding = "the only voting member is up" if voters == up == 1 else f"{up} of {voters} voting members are up"
     if up < quorum:
-        return ClusterHealth("no quorum", f"No quorum: {responding}, and {quorum} are needed. Writes are unavailable.")
+        # A leader without a quorum resigns. So if there is one, only this console cannot reach the other members.
+        if {member.has_leader for member in members} - {None} == {False}:
+            text = f"No quorum: {responding}, and {quorum} are needed. Writes are unavailable."
+            return ClusterHealth("no quorum", text)
+        responding = f"this console reaches {up} of {voters} voting members"
     if alarms := sorted({alarm for _, alarm in alarms_of(members)}):
         return ClusterHealth("alarm", f"{', '.join(alarms)}: an alarm is active; {responding}.")
     leaders = {member.status.leader for member in members if member.status is not None}

@@ -15,6 +15,7 @@ from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.task import deferLater
 
 from twistedkv.admin.facts import CERTIFICATE_ENDS, MemberFacts, ask_members, count_votes
+from twistedkv.admin.links import is_running
 from twistedkv.admin.probe import ScrapedMetrics, probe, standby_state
 from twistedkv.admin.servers import ALARM, get_status
 from twistedkv.admin.space import quota_used_bytes
@@ -363,7 +364,11 @@ def describe_cluster(members: Sequence[MemberFacts], numbers: Mapping[int, int])
         "votes": {"voters": voters, "up": up, "quorum": quorum},
         "alarms": [{"member": member, "alarm": alarm} for member, alarm in alarms_of(members)],
         "members": [
-            {"number": numbers[member.member_id], **_describe_member(member, newest)}
+            {
+                "number": numbers[member.member_id],
+                "isRunning": is_running(member, members),
+                **_describe_member(member, newest),
+            }
             for member in sorted(members, key=lambda facts: facts.name)
         ],
     }

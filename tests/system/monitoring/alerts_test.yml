@@ -132,9 +132,12 @@ tests:
         eval_time: 20m
         exp_samples: [{labels: '{alertname="KVDiskSlow",job="kv",instance="a"}', value: 1}]
 
-  - name: A database at 90 % of its quota, and one without a quota
+  - name: A database at 90 % of its quota, one without a quota, and one below its compaction threshold
     interval: 1m
     input_series:
+      - {series: 'twistedkv_database_quota_used_bytes{job="kv",instance="c"}', values: 880000000+0x30}
+      - {series: 'etcd_server_quota_backend_bytes{job="kv",instance="c"}', values: 1000000000+0x30}
+      - {series: 'twistedkv_auto_compaction_threshold{job="kv",instance="c"}', values: 90+0x30}
       - {series: 'etcd_mvcc_db_total_size_in_bytes{job="kv",instance="a"}', values: 900000000+0x30}
       - {series: 'etcd_server_quota_backend_bytes{job="kv",instance="a"}', values: 1000000000+0x30}
       - {series: 'etcd_mvcc_db_total_size_in_bytes{job="kv",instance="b"}', values: 900000000+0x30}

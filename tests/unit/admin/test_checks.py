@@ -64,7 +64,8 @@ class CheckTests(SynchronousTestCase):
             "warning: the cluster does not survive another failure", self.found(member(1), member(2), down[0])[1]
         )
         self.assertIn(
-            "problem: no quorum: only 1 of 3 voting members respond", self.found(member(1, leader=0), *down)[2]
+            "problem: no quorum: only 1 of 3 voting members respond",
+            self.found(member(1, leader=0), *down, alarms=None)[2],
         )
         self.assertIn("the cluster has only one member", self.found_one(member(1)))
 
@@ -111,8 +112,8 @@ class CheckTests(SynchronousTestCase):
         """Members can only be replaced while there is a quorum; without one, that is not advised."""
         down = [MemberFacts(f"m{number}", number, error="refused") for number in (2, 3)]
         for lost, possible in ((down[:1], True), (down, False)):
-            up = [member(each) for each in range(1, 4 - len(lost))]
-            advice = " ".join(each.advice for each in run_checks(ClusterFacts(_NOW, [*up, *lost])))
+            up = [member(each, leader=int(possible)) for each in range(1, 4 - len(lost))]
+            advice = " ".join(each.advice for each in run_checks(ClusterFacts(_NOW, [*up, *lost], None)))
             self.assertEqual("member replace" in advice, possible)
             self.assertEqual("--force-new-cluster" in advice, not possible)
 
@@ -173,7 +174,8 @@ class CheckTests(SynchronousTestCase):
         ):
             failing = member(1, errors=[error], header=ResponseHeader(revision=70))
             (advice,) = (each.advice for each in run_checks(ClusterFacts(_NOW, [failing])) if error[-9:] in each.text)
-            self.assertEqual("`tkv compaction 70`" in advice, is_full, advice)
+            self.assertEqual("`df -h`" in advice, is_full, advice)
+            self.assertNotIn("tkv compaction", advice)
 
     def test_name_that_is_a_word_is_quoted(self) -> None:
         """A member's name that is an ordinary word is quoted in a sentence, but not in a command."""
@@ -256,10 +258,10 @@ class CheckTests(SynchronousTestCase):
         alarms = [AlarmMember(memberID=2, alarm=NOSPACE), AlarmMember(memberID=3, alarm=CORRUPT)]
         space, corrupt = self.found(member(1), member(2), member(3), alarms=alarms)
         self.assertIn("problem: m2 has exceeded its quota", space)
-        full = member(2, header=ResponseHeader(revision=70))
+        full = member(2, dbSizeQuota=1000, header=ResponseHeader(revision=70))
         findings = run_checks(ClusterFacts(_NOW, [member(1), full, member(3)], alarms))
         (advice,) = (each.advice for each in findings if "quota, so" in each.text)
-        self.assertIn("`tkv compaction 70` and `tkv defrag --cluster`, then `tkv alarm disarm`", advice)
+        self.assertRegex(advice, "`tkv compaction 70`.*`tkv defrag --cluster`.*`tkv alarm disarm`")
         self.assertIn("problem: the data of m3 differs", corrupt)
         for known, expected in (((), True), (None, False)):
             findings = run_checks(ClusterFacts(_NOW, [member(1)], known))
@@ -275,9 +277,11 @@ class CheckTests(SynchronousTestCase):
 
     def test_no_second_compaction_is_advised(self) -> None:
         """A compaction at the compact revision would fail."""
-        full = member(1, probe_of({"etcd_debugging_mvcc_compact_revision": 70.0}), header=ResponseHeader(revision=70))
+        metrics = probe_of({"etcd_debugging_mvcc_compact_revision": 70.0})
+        full = member(1, metrics, dbSizeQuota=1000, header=ResponseHeader(revision=70))
         findings = run_checks(ClusterFacts(_NOW, [full], [AlarmMember(memberID=1, alarm=NOSPACE)]))
-        (advice,) = (finding.advice for finding in findings if "tkv defrag" in finding.advice)
+        (advice,) = (finding.advice for finding in findings if "tkv alarm" in finding.advice)
+        self.assertIn("tkv defrag", advice)
         self.assertNotIn("tkv compaction", advice)
 
     def test_bloat_does_not_count_against_the_quota(self) -> None:

@@ -84,9 +84,8 @@ class HashTests(SynchronousTestCase):
         """A member that differs from the majority is named, with the command that replaces it."""
         (finding,) = self.judged([of(1), of(2), of(1)])
         self.assertEqual(finding.text, "the data of m2 differs from that of m1 and m3 at revision 7")
-        self.assertEqual(
-            (finding.level, finding.advice), (Severity.PROBLEM, "Stop and replace m2 (`tkv member replace a2`)")
-        )
+        self.assertEqual(finding.level, Severity.PROBLEM)
+        self.assertIn("`tkv member replace a2`", finding.advice)
 
     def test_nobody_is_in_the_majority(self) -> None:
         """Without a majority, nobody can say which member to replace."""

@@ -97,7 +97,8 @@ class HealthTests(SynchronousTestCase):
         for statuses, state in (
             ((up, up, up), "healthy"),
             ((up, up, down), "degraded"),
-            ((up, down, down), "no quorum"),
+            ((up, down, down), "degraded"),  # as through a tunnel
+            ((lost, down, down), "no quorum"),
             ((lost, lost, lost), "no quorum"),
             ((full, up, down), "alarm"),
         ):

@@ -135,7 +135,7 @@ _EXPLANATIONS: Final[Mapping[type[KVError], tuple[ProblemKind, str]]] = {
     ),
     errors.NoSpaceError: (
         ProblemKind.NO_SPACE,
-        "The database has reached its quota. Delete keys, run tkv compaction and tkv defrag, then tkv alarm disarm.",
+        "The database has reached its quota. Make room as tkv doctor advises, and then run tkv alarm disarm.",
     ),
     errors.TooManyRequestsError: (
         ProblemKind.TOO_MANY_REQUESTS,

@@ -7,7 +7,7 @@ export const SOON_MS = 30 * 24 * 3600 * 1000;
 
 /** @param {server.Member} member */
 function roleOf(member) {
-  if (!member.isUp) return "down";
+  if (!member.isUp) return member.isRunning ? "unreachable" : "down";
   if (member.isReplica) return "replica";
   if (member.isLearner) return "learner";
   if (member.size === undefined) return "up";

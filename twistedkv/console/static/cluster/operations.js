@@ -163,10 +163,10 @@ export async function saveSnapshot() {
 export async function disarm({ member, alarm }, name) {
   /** @type {Record<string, string | undefined>} */
   const advice = {
-    NOSPACE: `Writes will be accepted again. Free space first, or the alarm recurs: delete keys, compact and
-      defragment, or increase the quota.`,
-    CORRUPT:
-      "The cluster will accept requests again, although this member's data is inconsistent. Replace the member first.",
+    NOSPACE: `Writes will be accepted again. If the database is still full, the alarm recurs; tkv doctor shows
+      whether it is, and how to make room.`,
+    CORRUPT: `The cluster will accept requests again, although the members' data may differ. Run tkv doctor first: the
+      corrupt member may be another one.`,
   };
   await confirm({
     title: `Disarm ${alarm} of ${name}?`,

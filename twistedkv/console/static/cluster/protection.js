@@ -83,11 +83,11 @@ function replicas(members) {
   const advice = html`A replica serves reads and watches but does not vote. To add one, run${" "}
     <code>tkv member invite NAME --replica</code>.`;
   if (!found.length) return { state: "none", lines: [advice] };
-  const lines = found.map(({ name, isUp, lag }) => {
-    const state = !isUp ? "down" : lag === undefined ? "up" : lag ? `${lag} behind` : "up to date";
+  const lines = found.map(({ name, isRunning, lag }) => {
+    const state = !isRunning ? "down" : lag === undefined ? "up" : lag ? `${lag} behind` : "up to date";
     return html`<strong>${name}</strong>: ${state}`;
   });
-  const up = found.filter((member) => member.isUp).length;
+  const up = found.filter((member) => member.isRunning).length;
   return { state: `${up} of ${found.length} up`, level: up < found.length ? "warning" : "good", lines };
 }
 

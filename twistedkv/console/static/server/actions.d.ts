@@ -272,6 +272,7 @@ declare namespace server {
     isLearner: boolean;
     isReplica: boolean;
     isUp: boolean;
+    isRunning: boolean;
     error: string;
     urls: string[];
   } & (Status | { [Field in keyof Status]?: undefined });
