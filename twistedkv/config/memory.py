@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import product
@@ -47,35 +48,58 @@ class MemoryLimit:
     """The most memory that this process may use, and how a member divides it. It is false if there is no limit.
 
     The shares assume that all buffers are full, so a request beyond its share may still fit; see :meth:`has_room`.
+
+    A *soft* limit only sizes the value cache. Whatever can refuse a request follows :attr:`hard`.
     """
 
     size_bytes: int = _NO_LIMIT
     source: str = ""  # What sets the limit.
     cgroup: _Cgroup | None = field(default=None, compare=False)
+    above: MemoryLimit | None = None  # Only a soft limit has this: the hard limit, which may be UNLIMITED.
 
     def __bool__(self) -> bool:
-        return self.size_bytes < _NO_LIMIT
+        return self.is_limited
 
     def __str__(self) -> str:
-        return f"the memory limit of {mib_text(self.size_bytes)} ({self.source})"
+        text = f"memory limit of {mib_text(self.size_bytes)} ({self.source})"
+        if self.above is None:
+            return f"the {text}"
+        return f"{self.above} and the soft {text}" if self.above.is_limited else f"the soft {text}"
+
+    @property
+    def is_limited(self) -> bool:
+        """Whether there is a limit, soft or hard."""
+        return self.size_bytes < _NO_LIMIT
+
+    @property
+    def hard(self) -> MemoryLimit:
+        """The lowest limit that is not soft."""
+        return self if self.above is None else self.above
 
     @property
     def max_key_bytes(self) -> int:
         """The memory for keys, beyond which a busy member may not fit even without a value cache."""
-        return max(self.size_bytes - BASE_BYTES, self.size_bytes // 4)
+        return max(self.hard.size_bytes - BASE_BYTES, self.hard.size_bytes // 4)
 
     @property
     def max_log_bytes(self) -> int:
         """The memory for Raft entries at the start, or while another member gets a snapshot."""
-        return self.size_bytes // 4
+        return self.hard.size_bytes // 4
+
+    @property
+    def max_write_bytes(self) -> int:
+        """The size of the pending writes that are always admitted. Each of them is in memory two to four times."""
+        return self.hard.size_bytes // 16
 
     @property
     def max_read_bytes(self) -> int:
         """The memory for one read: its response, and the keys and cached values of its range."""
-        return max((self.size_bytes - BASE_BYTES) * 3 // 4, self.size_bytes // 8)
+        return max((self.hard.size_bytes - BASE_BYTES) * 3 // 4, self.hard.size_bytes // 8)
 
     def free_bytes(self) -> int:
-        """Measure how much of the limit is unused now. Where that is impossible, only the member's base counts."""
+        """Measure how much of the hard limit is unused now. Where that is impossible, only the member's base counts."""
+        if self.above is not None:
+            return self.above.free_bytes()
         used_bytes = BASE_BYTES
         with suppress(OSError, ValueError, KeyError):
             if self.cgroup is not None:
@@ -88,11 +112,12 @@ class MemoryLimit:
     def has_room(self, size_bytes: int) -> bool:
         """Whether this much can be allocated now. A quarter of the limit, or half of what is free, stays for writes."""
         free_bytes = self.free_bytes()
-        return size_bytes <= free_bytes - min(self.size_bytes // 4, free_bytes // 2)
+        return size_bytes <= free_bytes - min(self.hard.size_bytes // 4, free_bytes // 2)
 
     def admits_writes(self, size_bytes: int) -> bool:
-        """Whether writes of this size may be pending. Beyond a sixteenth of the limit, two more copies must fit."""
-        return size_bytes <= self.size_bytes // 16 or self.has_room(2 * size_bytes)
+        """Whether writes of this size may be pending. Beyond :attr:`max_write_bytes`, two more copies must fit."""
+        # The first comparison saves each put two calls.
+        return size_bytes <= self.size_bytes // 16 or size_bytes <= self.max_write_bytes or self.has_room(2 * size_bytes)
 
     def cache_bytes(self, key_bytes: int) -> int:
         """The room for cached values beside keys that take ``key_bytes``.
@@ -106,7 +131,7 @@ class MemoryLimit:
         """The size of a buffer under this limit. All buffers shrink by one factor, so their ratios stay the same."""
         if self.size_bytes >= FULL_BUFFERS_BYTES:
             return buffer_bytes
-        return buffer_bytes * max(self.size_bytes, BASE_BYTES) // FULL_BUFFERS_BYTES
+        return buffer_bytes * min(max(self.hard.size_bytes, BASE_BYTES), FULL_BUFFERS_BYTES) // FULL_BUFFERS_BYTES
 
 
 UNLIMITED: Final = MemoryLimit()
@@ -121,7 +146,14 @@ def read_memory_limit(root: Path = Path("/")) -> MemoryLimit:
         soft_bytes, _ = resource.getrlimit(kind)
         if soft_bytes > 0:  # On Linux, RLIM_INFINITY is -1.
             limits.append(MemoryLimit(soft_bytes, source))
-    return min(limits, key=lambda limit: limit.size_bytes)
+    hard = min(limits, key=lambda limit: limit.size_bytes)
+    for path, _ in _cgroup_paths(root):
+        with suppress(OSError, ValueError):  # Beyond this limit, the kernel only slows the process down.
+            limits.append(MemoryLimit(int((path / "memory.high").read_text()), "memory.high", above=hard))
+        with suppress(OSError, ValueError, KeyError):  # Cgroup v1 shows a hidden parent's limit, but not its usage.
+            parent_bytes = _numbers_in(path / "memory.stat")["hierarchical_memory_limit"]
+            limits.append(MemoryLimit(parent_bytes, "parent cgroup", above=hard))
+    return min(limits, key=lambda limit: limit.size_bytes)  # Of equal limits, the hard one comes first.
 
 
 def free_memory_bytes(root: Path = Path("/")) -> int | None:
@@ -143,16 +175,20 @@ def mib_text(size_bytes: int) -> str:
 def _limited_cgroups(root: Path) -> list[_Cgroup]:
     """The cgroups of this process and their parents, if they have a limit and are visible from this container."""
     found = []
+    for path, controller in _cgroup_paths(root):
+        with suppress(OSError, ValueError):  # Without a limit, the file contains "max".
+            found.append(_Cgroup(path, controller, int((path / controller.limit).read_text())))
+    return found
+
+
+def _cgroup_paths(root: Path) -> Iterator[tuple[Path, _Controller]]:
     with suppress(OSError, ValueError):
         for line in (root / "proc/self/cgroup").read_text().splitlines():
             _, names, own_path = line.split(":", 2)
             own = Path(own_path.lstrip("/"))
             controllers = [controller for controller in _CONTROLLERS if controller.name in names.split(",")]
             for controller, group in product(controllers, (own, *own.parents)):
-                path = root / controller.mount / group
-                with suppress(OSError, ValueError):  # Without a limit, the file contains "max".
-                    found.append(_Cgroup(path, controller, int((path / controller.limit).read_text())))
-    return found
+                yield root / controller.mount / group, controller
 
 
 def _numbers_in(path: Path) -> dict[str, int]:

@@ -101,6 +101,23 @@ class LimitTests(FilesCase):
         self.assertEqual(found, {UNLIMITED})
         self.assertFalse(UNLIMITED)
 
+    def test_soft_limits_only_size_the_cache(self):
+        def refusing(limit):
+            shares = limit.max_key_bytes, limit.max_log_bytes, limit.max_read_bytes, limit.scaled(MIB)
+            return shares, limit.free_bytes(), limit.has_room(800 * MIB), limit.admits_writes(200 * MIB)
+
+        for group, hard_file, soft_file, line in (
+            ("0::/", "memory.max", "memory.high", ""),
+            ("4:memory:/task/1", "memory/memory.limit_in_bytes", "memory/memory.stat", "hierarchical_memory_limit "),
+        ):
+            for hard_bytes in (256 * MIB, 1024 * MIB, 2**63 - 4096):
+                files = {"proc/self/cgroup": group, f"sys/fs/cgroup/{hard_file}": str(hard_bytes)}
+                root = self.root(files | {f"sys/fs/cgroup/{soft_file}": f"{line}{256 * MIB}"})
+                limit = read_memory_limit(root)
+                self.assertEqual(limit.cache_bytes(0), 16 * MIB)
+                self.assertEqual(limit.hard, read_memory_limit(self.root(files)))
+                self.assertEqual(refusing(limit), refusing(limit.hard))
+
     def test_ulimit(self):
         """A limit of the process counts if it is the lowest."""
         self.ulimits[resource.RLIMIT_AS] = 8

@@ -167,7 +167,7 @@ def make_service(config: Config, reactor: object, log: ProcessLog | None = None,
         daemon: the process is about to become a daemon.
     """
     use_monotonic_time(reactor)
-    if config.memory:
+    if config.memory.hard.is_limited:
         reduce_reservations()
     startup = StartupReporter()
     if daemon:

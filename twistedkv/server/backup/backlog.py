@@ -56,7 +56,7 @@ class ShippingBacklog:
     @property
     def _max_bytes(self) -> int:
         # This shrinks less than other buffers, because an overflow leaves a gap in the backups.
-        return min(MAX_BYTES, self._memory.size_bytes // 8)
+        return min(MAX_BYTES, self._memory.hard.size_bytes // 8)
 
     @property
     def limit_bytes(self) -> int:

@@ -383,7 +383,7 @@ class Proposer:
         decoded: PutRequest | Transaction | None = None,
     ) -> None:
         """Propose a request, in its client's turn; see :meth:`ProposalQueue.add`."""
-        if len(body) > _LARGE_BYTES and self.proposals.memory:
+        if len(body) > _LARGE_BYTES and self.proposals.memory.is_limited:
             decoded = None  # Under a memory limit, decoding it again is better than keeping more copies of its values.
         queues = self.write_queues
         if (queues.contention.was_shared or queues.held_bytes) and queues.takes(waiter):

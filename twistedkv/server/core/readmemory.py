@@ -459,7 +459,7 @@ class ReadMemory:
     """
 
     def __init__(self, clock: IReactorTime, memory: MemoryLimit = UNLIMITED) -> None:
-        self.limit = memory
+        self.limit = memory.hard
         self.small = ReadPool(clock, lambda: memory.scaled(SMALL_READS_BYTES))
         self.large = ReadPool(clock, lambda: memory.scaled(LARGE_READS_BYTES))
         self.views = MemoryAccount[Call]()

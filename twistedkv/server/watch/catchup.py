@@ -180,7 +180,7 @@ class CatchUpGroup:
         feed, compacted = self._feed, batch.compacted
         if not self._from_memory:
             yield from release(batch.change_sets, self._budget)
-        if feed.delivery.memory:
+        if feed.delivery.memory.hard.is_limited:
             yield from self._refuse_too_large(first, found)
         if lacking := [events for events in found.values() if events.lacks_previous]:
             self._let_go()  # Synced watches never wait for the database.
