@@ -8,9 +8,10 @@ from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
 from twistedkv.client import methods
-from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.kv.rangereader import RangeReader, exceeds_memory
 from twistedkv.client.kv.txn import split_into_txns
 from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -94,6 +95,13 @@ async def read_keys(channel: Channel, keys: Iterable[bytes], revision: int = 0) 
     found: dict[bytes, KeyValue] = {}
     for batch in split_into_txns(keys, len, MAX_TXN_OPS, channel.limits.request_bytes):
         reads = [pb.RequestOp(request_range=pb.RangeRequest(key=key, revision=revision)) for key in batch]
-        response = await channel.unary(REPEATABLE_TXN, pb.TxnRequest(success=reads))
-        found |= {pair.key: pair for part in response.responses for pair in part.response_range.kvs}
+        try:
+            response = await channel.unary(REPEATABLE_TXN, pb.TxnRequest(success=reads))
+        except KVError as error:
+            if len(batch) == 1 or not exceeds_memory(error):
+                raise
+            for half in (batch[::2], batch[1::2]):
+                found |= await read_keys(channel, half, revision)
+        else:
+            found |= {pair.key: pair for part in response.responses for pair in part.response_range.kvs}
     return found

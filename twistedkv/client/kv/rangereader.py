@@ -84,7 +84,13 @@ class RangeReader:
             KVError: another refusal of the server.
         """
         while not self.is_done:
-            response = await self._channel.unary(RANGE, self._request(self._limit))
+            try:
+                response = await self._channel.unary(RANGE, self._request(self._limit))
+            except KVError as error:
+                if self._limit == 1 or not exceeds_memory(error):
+                    raise
+                self._limit = max(self._limit // 10, 1)
+                continue
             self.revision = self.revision or response.header.revision
             self.count = self.count or response.count
             self.is_done = not response.more
@@ -123,7 +129,8 @@ class RangeReader:
         except RateLimitedError:
             return  # The next Range request waits for the rate limit.
         except KVError as error:
-            self._can_stream = error.code != Code.UNIMPLEMENTED
+            # Release 1.2 refuses a part if large values follow small ones.
+            self._can_stream = error.code != Code.UNIMPLEMENTED and not exceeds_memory(error)
             if self._can_stream and not is_transient(error) and not self._channel.refused(error):
                 raise
         finally:
@@ -133,6 +140,11 @@ class RangeReader:
         return RangeRequest(
             key=self._next, range_end=self._end, limit=limit, revision=self.revision, keys_only=self._keys_only
         )
+
+
+def exceeds_memory(error: KVError) -> bool:
+    """Whether a server has refused a read because of its memory limit, so that a smaller one may succeed."""
+    return error.code == Code.RESOURCE_EXHAUSTED and "memory limit" in error.text
 
 
 def _after(response: RangeResponse) -> bytes:

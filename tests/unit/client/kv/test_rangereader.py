@@ -8,7 +8,8 @@ from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client.client import Client
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.errors import CompactedError, KVError, OldAuthRevisionError, PermissionDeniedError, StoppedError
-from twistedkv.pb.methods import AUTHENTICATE, RANGE, RANGE_STREAM, Method
+from twistedkv.keyspace.comparing import read_keys
+from twistedkv.pb.methods import AUTHENTICATE, RANGE, RANGE_STREAM, TXN, Method
 from twistedkv.pb.rpc_pb2 import (
     AuthenticateResponse,
     CompactionRequest,
@@ -18,6 +19,7 @@ from twistedkv.pb.rpc_pb2 import (
     RangeStreamResponse,
 )
 from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.server.core.readmemory import ResponseTooLargeError
 
 KEYS = [b"k%03d" % number for number in range(300)]
 
@@ -80,6 +82,28 @@ class RangeReaderTests(MemoryClusterCase):
         del self.cluster.methods[RANGE_STREAM.path]
         self.check()
         self.assertEqual(self.called_paths(), ["Range", "Range"])
+
+    def test_pages_shrink_under_a_memory_limit(self) -> None:
+        """Only the refusal of a single key ends the scan."""
+
+        def refuse(call: Call) -> None:
+            if not 0 < RangeRequest.FromString(call.message).limit <= most_keys:
+                call.fail(ResponseTooLargeError())
+
+        for method in (RANGE, RANGE_STREAM):
+            self.before(method, refuse)
+        most_keys = 50
+        self.check()
+        most_keys = 0
+        reading = self.begin(self.read(RangeReader(self.channels[0], b"k")))
+        self.cluster.advance(1.0)
+        self.failureResultOf(reading, KVError)
+
+    def test_batches_of_names_shrink_under_a_memory_limit(self) -> None:
+        self.before(TXN, lambda call: call.fail(ResponseTooLargeError()) if len(call.message) > 50 else None)
+        reading = self.begin(read_keys(self.channels[0], KEYS[:20]))
+        self.cluster.advance(1.0)
+        self.assertEqual(sorted(self.successResultOf(reading)), KEYS[:20])
 
     def test_a_lost_stream(self) -> None:
         """Reading continues after the last key, on another server."""
