@@ -96,6 +96,11 @@ class MemoryLimit:
         """The memory for one read: its response, and the keys and cached values of its range."""
         return max((self.hard.size_bytes - BASE_BYTES) * 3 // 4, self.hard.size_bytes // 8)
 
+    @property
+    def margin_bytes(self) -> int:
+        """The memory that a large read must leave free. A read up to this size is never refused."""
+        return self.hard.size_bytes // 16
+
     def free_bytes(self) -> int:
         """Measure how much of the hard limit is unused now. Where that is impossible, only the member's base counts."""
         if self.above is not None:
@@ -117,7 +122,9 @@ class MemoryLimit:
     def admits_writes(self, size_bytes: int) -> bool:
         """Whether writes of this size may be pending. Beyond :attr:`max_write_bytes`, two more copies must fit."""
         # The first comparison saves each put two calls.
-        return size_bytes <= self.size_bytes // 16 or size_bytes <= self.max_write_bytes or self.has_room(2 * size_bytes)
+        return (
+            size_bytes <= self.size_bytes // 16 or size_bytes <= self.max_write_bytes or self.has_room(2 * size_bytes)
+        )
 
     def cache_bytes(self, key_bytes: int) -> int:
         """The room for cached values beside keys that take ``key_bytes``.

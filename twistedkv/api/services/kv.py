@@ -134,13 +134,16 @@ class KVService:
 
     def _may_not_fit(self, request: Operation) -> bool:
         limit = self.reader.memory.limit
-        return bool(limit) and _estimated_bytes(self.applier.store.index, request) > limit.max_read_bytes
+        return limit.is_limited and _estimated_bytes(self.applier.store.index, request) > limit.max_read_bytes
 
     def _when_fitting(self, call: Call, request: Operation, propose: Callable[[], None]) -> None:
         """Count the response to a write, and propose the write if that fits in the memory limit."""
 
+        memory = self.reader.memory
+        check_size = memory.check if self._may_not_fit(request) else memory.check_possible
+
         def check() -> Steps[None]:
-            self.reader.memory.check((yield from self.applier.executor.response_bytes(request, call.is_json)))
+            check_size((yield from self.applier.executor.response_bytes(request, call.is_json)))
 
         async def check_and_propose() -> None:
             await self.reads.until_readable()  # An outdated state could select the wrong branch of a transaction.
@@ -182,7 +185,8 @@ class KVService:
             self._when_readable(call, self._answer_txn, request)
 
     def _propose_txn(self, call: Call, body: bytes, request: Transaction, fits: bool = False) -> None:
-        if not fits and self._may_not_fit(request):
+        # The estimate does not know the values of old revisions.
+        if not fits and self.reader.memory.limit.is_limited and (request.has_revision or self._may_not_fit(request)):
             self._when_fitting(call, request, partial(self._propose_txn, call, body, request, fits=True))
             return
         waiter: WriteWaiter = call

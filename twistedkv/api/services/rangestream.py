@@ -22,13 +22,13 @@ from twistedkv.pb.encode import RANGE_PAIRS, range_end, varint
 from twistedkv.pb.methods import RANGE_STREAM
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
-from twistedkv.scheduling.slices import Steps
+from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.server.core.readmemory import MemoryAccount
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.replies import ResponseHeaders, answer_when, until_writable
 from twistedkv.state.apply import Applier
 from twistedkv.state.operations import check_range
-from twistedkv.storage.mvcc.chunks import length
+from twistedkv.storage.mvcc.chunks import IndexChunk, length, pieces, split
 from twistedkv.storage.mvcc.ranges import BY_KEY, encoded
 from twistedkv.storage.mvcc.sizes import bytes_to_freeze
 from twistedkv.storage.mvcc.store import Store
@@ -41,6 +41,8 @@ FIRST_LIMIT: Final = 10  # The number of keys in the first part.
 # The maximum size of a part that is read from memory. Other clients wait while it is encoded. Also, malloc requests
 # buffers of 128 KiB or more from the kernel each time, which can double the CPU time of a stream.
 MAX_PART_BYTES: Final = 128 << 10
+# A part is cut at this size, because the number of its keys was chosen by earlier values, which may be much smaller.
+CUT_PART_BYTES = 3 << 20
 
 
 @dataclass(eq=False)
@@ -106,9 +108,10 @@ class RangeStreamService:
         if request.revision == store.revision:
             self._open_view(call, request)
         expiry = self.reactor.callLater(VIEW_S, self._close_view, call)
+        counted = request if stream.limit < 0 else None  # Other parts are cut, so they always fit.
         try:
             while True:
-                await self.reader.read(call, [request], partial(self._send_next, stream), request)
+                await self.reader.read(call, [request], partial(self._send_next, stream), counted)
                 if stream.is_complete:
                     return
                 await until_writable(call)
@@ -122,7 +125,7 @@ class RangeStreamService:
         """Freeze the range of a stream, and close the oldest views until there is room for it."""
         store = self.applier.store
         size_bytes = bytes_to_freeze(store.index, request)
-        while not self.view_sizes.has_room(call, size_bytes, VIEWS_BYTES):
+        while not self.view_sizes.has_room(call, size_bytes, self.reader.memory.limit.scaled(VIEWS_BYTES)):
             self._close_view(next(iter(self._views)))
         self._views[call] = store.frozen([request])
         self.view_sizes.set(call, size_bytes)
@@ -133,7 +136,7 @@ class RangeStreamService:
 
     def _next_limit(self, limit: int, size: int, in_memory: bool) -> int:
         """The number of keys for the next part, after one with ``limit`` keys and ``size`` bytes."""
-        part_bytes = min(self.part_bytes, MAX_PART_BYTES) if in_memory else self.part_bytes
+        part_bytes = min(self.part_bytes, MAX_PART_BYTES if in_memory else CUT_PART_BYTES // 2)
         if size < part_bytes // 2:
             return limit * 2
         return max(limit // 2, 1) if size > part_bytes * 2 else limit
@@ -144,6 +147,10 @@ class RangeStreamService:
         if request.revision < store.compacted:
             raise CompactedError
         selection = yield from self._views.get(call, store).range(request)
+        fitting = _fitting_keys(selection.chunks, request.keys_only) if stream.limit >= 0 else 0
+        if 0 < fitting < length(selection.chunks):
+            selection = selection._replace(chunks=split(selection.chunks, fitting)[0], more=True)
+            request.limit = fitting
         parts = yield from encoded(selection.chunks, RANGE_PAIRS, store.slice, request.keys_only)
         self.applier.executor.counts.ranges += 1
         stream.total = stream.total or selection.total
@@ -157,6 +164,17 @@ class RangeStreamService:
         request.limit = self._next_limit(request.limit, size, in_memory=call in self._views)
         if stream.limit:
             request.limit = min(request.limit, stream.limit - stream.sent)
+
+
+def _fitting_keys(chunks: list[IndexChunk], keys_only: bool) -> int:
+    """A number of first keys that fit in :data:`CUT_PART_BYTES`. The first key always fits."""
+    count, room_bytes = 0, CUT_PART_BYTES
+    for chunk in chunks:
+        size_bytes = sum(map(len, chunk.keys)) if keys_only else chunk.size_bytes(0, len(chunk))
+        if size_bytes > room_bytes:
+            return count or len(next(pieces([chunk], SliceSize(len(chunk), room_bytes), with_values=not keys_only)))
+        count, room_bytes = count + len(chunk), room_bytes - size_bytes
+    return count
 
 
 def _send_part(call: Call, response: list[bytes]) -> int:

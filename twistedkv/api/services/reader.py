@@ -86,7 +86,7 @@ class ReadRunner:
             begin: returns the steps of the read. The first step must take what the read needs of the current state.
                 The last step should send the response, so that it counts as unread. It may be called again if a
                 snapshot replaces the state.
-            request: its response is counted first if the estimate is too large for the memory limit.
+            request: its response is counted if the estimate is too large for the memory limit, or turns out too low.
         """
         return self.slicer.run(self._read(call, ranges, begin, request), call.client)
 
@@ -99,18 +99,28 @@ class ReadRunner:
             if reservation.turn is not None:
                 yield reservation.turn
                 yield from reservation.grow((yield from bytes_to_read(store, ranges)))
+            limit, check_size = self.memory.limit, None
+            if not limit.is_limited:
+                request = None
+            elif reservation.wanted_bytes > limit.max_read_bytes:
+                check_size = self.memory.check
             while True:
                 applied_index = self.applier.applied_index
                 self.check(call, ranges)
                 pin = self.sweeper.pin()
                 queries = _Queries(self._lookups, self._scans, reservation, call.client)
                 try:
-                    if request is not None and reservation.wanted_bytes > self.memory.limit.max_read_bytes:
+                    if request is not None and check_size is not None:
                         counting = asking(self.applier.executor.response_bytes(request, call.is_json), queries.ask)
-                        self.memory.check((yield from self.memory.guarded(reservation, counting)))
+                        check_size((yield from self.memory.guarded(reservation, counting)))
                         request = None
                         continue  # The permissions may have changed meanwhile.
+                    if request is not None:
+                        queries.max_bytes = reservation.wanted_bytes + limit.margin_bytes
                     return (yield from self.memory.guarded(reservation, asking(begin(), queries.ask)))
+                except _UnderestimatedError:
+                    check_size = self.memory.check_possible
+                    continue
                 except RevisionGoneError:
                     raise CompactedError from None
                 except RowsGoneError:
@@ -129,6 +139,10 @@ class ReadRunner:
             raise NoDatabaseError
 
 
+class _UnderestimatedError(Exception):
+    """A read needs far more than its estimate, which does not know the values of old revisions."""
+
+
 @dataclass(eq=False, slots=True)
 class _Queries:
     """Answers the queries of one read, and reserves memory for them if the read turns out larger than estimated."""
@@ -138,11 +152,14 @@ class _Queries:
     reservation: ReadReservation
     client: Client
     asked_bytes: int = 0
+    max_bytes: int = 0  # Unless this is 0, a read that asks for more ends with _UnderestimatedError.
 
     def ask(self, query: StorageQuery | MemoryRequest) -> Steps[Any]:
         if isinstance(query, MemoryRequest):
             return (yield from self.reservation.grow(query.size_bytes))
         self.asked_bytes += query.size_bytes
+        if 0 < self.max_bytes < self.asked_bytes:
+            raise _UnderestimatedError
         yield from self.reservation.grow(self.asked_bytes)
         return (yield (self.lookups if isinstance(query.run, Lookup) else self.scans).ask(query, self.client))
 

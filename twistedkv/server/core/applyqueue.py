@@ -20,7 +20,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.errors import CompactedError, InvariantError, KVError, RequestTimeoutError
+from twistedkv.errors import Code, CompactedError, InvariantError, KVError, RequestTimeoutError, RPCError
 from twistedkv.pb.encode import HeaderEncoder
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
@@ -32,6 +32,7 @@ from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.scheduling.slices import Steps, asking
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.events import MemberEvents
+from twistedkv.server.core.readmemory import ResponseTooLargeError, within_memory
 from twistedkv.server.metrics.metrics import ApplyLabels, Metrics
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.sweeper import CompactionSweeper
@@ -57,6 +58,10 @@ RETRY_S: Final = 1.0  # The delay before a retry after the database was unavaila
 _TRUNCATION_CHECK_S: Final = 0.5
 # etcd applies this limit to each entry (server/etcdserver/apply.go, warnApplyDuration). Here it applies to a batch.
 _SLOW_APPLY_S: Final = 0.1
+_RESPONSE_DROPPED: Final = (
+    "twistedkv: the request was carried out at revision {revision}, but its response does not fit in the member's "
+    "memory; the previous values can be read at the revision before"
+)
 _MERGED_SLICES: Final = 5
 _ENDED: Final = object()
 _PUT: Final = ApplyLabels("v3", "Put", True)
@@ -322,6 +327,10 @@ class ApplyQueue:
         header = self.header.field(revision, self.events.term)
         try:
             parts = [header, *(yield from self._while_awaited(request_id, body))]
+        except (ResponseTooLargeError, MemoryError):  # Other requests have taken the memory since it was proposed.
+            if (waiter := self.waiters.take(request_id)) is not None:
+                waiter.fail(RPCError(Code.RESOURCE_EXHAUSTED, _RESPONSE_DROPPED.format(revision=revision)))
+            return
         except BackendError as error:  # One cause is a full disk, on which the index by key cannot be completed.
             _log.error("cannot read the response to a change that was made: {error}", error=error)
             if (waiter := self.waiters.take(request_id)) is not None:
@@ -335,12 +344,15 @@ class ApplyQueue:
 
     def _while_awaited(self, request_id: int, body: Steps[list[bytes]]) -> Steps[list[bytes]]:
         """Build the parts of a response. Returns an empty list as soon as the request has timed out."""
-        answer = None
+        answer, asked_bytes, limit = None, 0, self.database.memory
+        if limit.is_limited:
+            body = within_memory(limit, body, lambda: asked_bytes)
         while request_id in self.waiters:
             try:
                 query = body.send(answer)
             except StopIteration as end:
                 return end.value  # type: ignore[no-any-return]
+            asked_bytes += 0 if query is None else query.size_bytes
             answer = (yield) if query is None else (yield from self._ask(query, lambda: request_id in self.waiters))
         return []
 

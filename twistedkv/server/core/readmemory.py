@@ -471,7 +471,12 @@ class ReadMemory:
 
     def check(self, response_bytes: int) -> None:
         """Raise ResponseTooLargeError unless a response of this counted size fits now."""
-        if response_bytes > self._margin_bytes and not self.limit.has_room(response_bytes):
+        if response_bytes > self.limit.margin_bytes and not self.limit.has_room(response_bytes):
+            raise ResponseTooLargeError
+
+    def check_possible(self, response_bytes: int) -> None:
+        """Like :meth:`check`, but keep nothing for writes, and always admit the share of one read."""
+        if response_bytes > self.limit.max_read_bytes and response_bytes > self.limit.free_bytes():
             raise ResponseTooLargeError
 
     def guarded(self, reservation: ReadReservation, steps: Steps[T]) -> Steps[T]:
@@ -479,33 +484,7 @@ class ReadMemory:
 
         This covers what no count shows in advance, such as the memory for sorting or for the keys of an old revision.
         """
-        return self._guarded(reservation, steps) if self.limit else steps
-
-    @property
-    def _margin_bytes(self) -> int:
-        """The memory that a large read must leave free. A read up to this size is never refused."""
-        return self.limit.size_bytes // 16
-
-    def _guarded(self, reservation: ReadReservation, steps: Steps[T]) -> Steps[T]:
-        margin_bytes, most_free_bytes = self._margin_bytes, 0
-        with closing(steps):
-            try:
-                awaited = next(steps)
-                while True:
-                    if reservation.wanted_bytes > self.limit.max_read_bytes:
-                        free_bytes = self.limit.free_bytes()
-                        most_free_bytes = max(most_free_bytes, free_bytes)
-                        # A member may have had little free memory before, and the read may need none of it.
-                        if free_bytes < min(margin_bytes, most_free_bytes // 2):
-                            raise ResponseTooLargeError
-                    try:
-                        answer = yield awaited
-                    except Exception as error:
-                        awaited = steps.throw(error)
-                    else:
-                        awaited = steps.send(answer)
-            except StopIteration as end:
-                return end.value  # type: ignore[no-any-return]
+        return within_memory(self.limit, steps, lambda: reservation.wanted_bytes) if self.limit.is_limited else steps
 
     def run(self, call: ReadCall, estimate: Callable[[], int], read: Callable[[ReadReservation], Steps[T]]) -> Steps[T]:
         """Run a read when it has its turn.
@@ -527,6 +506,29 @@ class ReadMemory:
         """Cancel the timers, and fail the reads that wait."""
         self.small.stop()
         self.large.stop()
+
+
+def within_memory(limit: MemoryLimit, steps: Steps[T], size: Callable[[], int]) -> Steps[T]:
+    """Run ``steps``, but raise ResponseTooLargeError if their ``size`` in bytes is large and the memory runs out."""
+    margin_bytes, most_free_bytes = limit.margin_bytes, 0
+    with closing(steps):
+        try:
+            awaited = next(steps)
+            while True:
+                if size() > margin_bytes:
+                    free_bytes = limit.free_bytes()
+                    most_free_bytes = max(most_free_bytes, free_bytes)
+                    # A member may have had little free memory before, and the read may need none of it.
+                    if free_bytes <= min(margin_bytes, most_free_bytes // 2):
+                        raise ResponseTooLargeError
+                try:
+                    answer = yield awaited
+                except Exception as error:
+                    awaited = steps.throw(error)
+                else:
+                    awaited = steps.send(answer)
+        except StopIteration as end:
+            return end.value  # type: ignore[no-any-return]
 
 
 def _wake(reservation: ReadReservation, error: KVError | None = None) -> None:

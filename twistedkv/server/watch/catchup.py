@@ -13,11 +13,11 @@ from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.scheduling.slices import Steps
 from twistedkv.server.watch.delivery import EventDelivery
 from twistedkv.server.watch.history import HistoryBatch, HistoryReader
-from twistedkv.state.watch.events import EventList
+from twistedkv.state.watch.events import SHARED_BYTES, EventList
 from twistedkv.state.watch.groups import Watch, WatchGroup, WatchGroups
 from twistedkv.state.watch.recent import RecentChanges, release
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.mvcc.chunks import EvictedValue
+from twistedkv.storage.mvcc.chunks import PAIR_BYTES, EvictedValue
 from twistedkv.storage.mvcc.store import Store
 
 RETRY_S = 1.0  # The delay before a retry after reading the database has failed.
@@ -205,15 +205,24 @@ class CatchUpGroup:
 
         A batch has whole revisions, and one revision can delete more values than the memory holds.
         """
-        room_bytes = self._feed.delivery.memory.max_read_bytes
+        limit = self._feed.delivery.memory
+        room_bytes, taken_bytes = limit.max_read_bytes, 0
         for group, events in [(group, events) for group, events in found.items() if events.lacks_previous]:
-            size_bytes = 0
+            size_bytes = copied_bytes = 0
             for change in events.changes:
-                size_bytes += change.previous.value_bytes if isinstance(change.previous, EvictedValue) else 0
+                if isinstance(change.previous, EvictedValue):
+                    size_bytes += change.previous.value_bytes
+                    if change.previous.value_bytes < SHARED_BYTES:  # The response has a copy of a small event.
+                        copied_bytes += change.previous.value_bytes + 3 * len(change.key) + 2 * PAIR_BYTES
                 if self._budget.spend(1):
                     yield
-            if size_bytes <= room_bytes:
-                room_bytes -= size_bytes
+            needed_bytes = taken_bytes + size_bytes + copied_bytes
+            if size_bytes <= room_bytes and (
+                needed_bytes <= limit.margin_bytes
+                or needed_bytes <= limit.max_read_bytes - self._feed.store.index.key_memory_bytes
+                or needed_bytes <= limit.free_bytes() - limit.margin_bytes
+            ):
+                room_bytes, taken_bytes = room_bytes - size_bytes, needed_bytes
                 continue
             for watch in list(group.watches):
                 if first <= watch.position <= events.revisions[-1]:

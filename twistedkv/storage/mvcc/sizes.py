@@ -6,6 +6,7 @@ A read shares the chunks of its range with the index. But writes may replace all
 from __future__ import annotations
 
 from collections.abc import Iterable
+from copy import copy
 from typing import Final
 
 from twistedkv.pb.rpc_pb2 import RangeRequest
@@ -45,6 +46,9 @@ def bytes_to_read(store: Store, requests: Iterable[RangeRequest]) -> Steps[int]:
 
 def count_response(store: Store, request: RangeRequest, as_json: bool) -> Steps[int]:
     """The size of the pairs that a range returns, after its filters, order and limit. See :meth:`Store.range`."""
+    if request.limit <= 0:  # The order does not change the size, and sorting by value would hold all values.
+        request = copy(request)
+        request.sort_order, request.sort_target = RangeRequest.NONE, RangeRequest.KEY
     pairs = size_bytes = 0
     for piece in pieces((yield from store.range(request)).chunks, store.slice):
         pairs += len(piece)

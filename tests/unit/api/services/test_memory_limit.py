@@ -8,6 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember
 from tests.support.protocols.calls import RecordedCall
+from twistedkv.api.services import rangestream
 from twistedkv.config.memory import MemoryLimit
 from twistedkv.errors import Code, FutureRevisionError
 from twistedkv.pb import rpc_pb2 as pb
@@ -91,15 +92,16 @@ class ResponseTests(SynchronousTestCase):
         self.put(VALUE, b"", lease=1)
         self.assert_refused("LeaseTimeToLive", request)
 
-    def test_a_read_within_its_share_is_not_ended(self) -> None:
-        self.patch(MemoryLimit, "max_read_bytes", 100 * len(VALUE))
+    def test_a_small_read_is_not_ended(self) -> None:
+        self.patch(MemoryLimit, "margin_bytes", 100 * len(VALUE))
         self.put(b"a", b"")
         steps = count()
         self.patch(MemoryLimit, "free_bytes", lambda _: len(VALUE) // 4 ** next(steps))
         self.assertEqual(self.read(revision=self.revision), 6)
 
     def test_a_read_ends_when_the_memory_runs_out(self) -> None:
-        """The estimate misses the replaced values. Little free memory alone ends no read."""
+        """The estimate misses the replaced values. Little free memory alone ends no read within its share."""
+        self.patch(MemoryLimit, "max_read_bytes", 100 * len(VALUE))
         for key in (b"a", b"b", b"c", b"d", b"e"):
             self.put(key, b"")
         self.free_bytes = 1_000
@@ -107,3 +109,32 @@ class ResponseTests(SynchronousTestCase):
         steps = count()
         self.patch(MemoryLimit, "free_bytes", lambda _: len(VALUE) // 4 ** next(steps))
         self.assert_refused("Range", pb.RangeRequest(**ALL, revision=self.revision))
+
+    def test_deleted_values_are_counted(self) -> None:
+        """They may take all free memory, because the estimate has admitted them."""
+        deleted_at = self.member.answer("DeleteRange", pb.DeleteRangeRequest(**ALL)).header.revision
+        old = pb.RangeRequest(**ALL, revision=self.revision)
+        self.assert_refused("Range", old)
+        for writes in ([], [PUT]):
+            self.assert_refused("Txn", pb.TxnRequest(success=[{"request_range": old}, *writes]))
+        self.assertEqual(self.member.store.revision, deleted_at)
+        self.free_bytes = 6 * len(VALUE)
+        self.assertEqual(self.read(revision=self.revision), 6)
+
+    def test_a_stream_cuts_its_parts(self) -> None:
+        self.patch(rangestream, "CUT_PART_BYTES", len(VALUE) // 2)
+        for revision, limit in ((0, 0), (self.revision, 0), (self.revision, 4)):
+            call = self.member.call("RangeStream", pb.RangeRequest(**ALL, revision=revision, limit=limit))
+            parts = [pb.RangeStreamResponse.FromString(message).range_response for message in call.sent]
+            keys = [[pair.key.decode() for pair in part.kvs] for part in parts]
+            self.assertEqual(keys, [[key] for key in "abcdef"[: limit or None]])
+            self.assertEqual((parts[-1].count, parts[-1].more), (6, limit > 0))
+            self.member.answer("DeleteRange", pb.DeleteRangeRequest(**ALL))
+
+    def test_a_write_loses_only_its_response_when_the_memory_runs_out(self) -> None:
+        self.patch(MemoryLimit, "max_read_bytes", 6 * len(VALUE))
+        self.member.member.state.database.memory = self.memory.limit
+        self.member.store.index.limit_bytes = self.free_bytes = 0
+        self.member.store.index.evict()
+        self.assert_refused("DeleteRange", pb.DeleteRangeRequest(**ALL, prev_kv=True))
+        self.assertEqual(self.put(b"a", b""), self.revision + 2)

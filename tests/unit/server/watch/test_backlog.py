@@ -83,6 +83,17 @@ class MemoryLimitTests(WatchCase):
         self.assertEqual(found, [(True, 0), (False, 2), (False, 3)])
         self.assertEqual(responses[1].events[1].prev_kv.value, VALUE)
 
+    def test_small_previous_values_need_room_for_their_copies(self) -> None:
+        for free_bytes, is_canceled in ((4 * len(VALUE), True), (8 * len(VALUE), False)):
+            self.patch(MemoryLimit, "free_bytes", lambda _, free_bytes=free_bytes: free_bytes)
+            for number in range(40):
+                self.member.answer("Put", pb.PutRequest(key=b"s%d" % number, value=bytes(len(VALUE) // 20)))
+            self.member.store.index.evict()
+            call = self.watch(b"s", range_end=b"t", prev_kv=True)
+            self.member.answer("DeleteRange", pb.DeleteRangeRequest(key=b"s", range_end=b"t"))
+            self.member.turn()
+            self.assertEqual(pb.WatchResponse.FromString(call.sent[-1]).canceled, is_canceled)
+
     def test_a_write_that_returns_too_much_is_refused(self) -> None:
         """It changes nothing, and a smaller one succeeds."""
         delete = pb.DeleteRangeRequest(key=b"a", range_end=b"d", prev_kv=True)
