@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import select
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
@@ -18,7 +16,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.api.auditsearch import find_authors
 from twistedkv.errors import TooManyRequestsError
-from twistedkv.files.private import opener
+from twistedkv.files.logs import AppendedFile, write_all
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.persistence.worker import StorageWorker
 
@@ -31,32 +29,6 @@ _STANDARD_OUTPUT: Final = "-"
 _LINE_BYTES: Final = 40  # The memory that a line needs in addition to its text.
 
 _log = Logger()
-
-
-class _File:
-    """A private file. It is opened again when another program, or SIGHUP, has moved it away. All methods block."""
-
-    def __init__(self, path: str) -> None:
-        self._path = os.path.abspath(path)
-        self._descriptor = self._open()
-
-    def write(self, data: bytes) -> None:
-        if self._was_moved():
-            moved, self._descriptor = self._descriptor, self._open()
-            os.close(moved)
-        _write_all(self._descriptor, data)
-
-    def close(self) -> None:
-        os.close(self._descriptor)
-
-    def _open(self) -> int:
-        return opener(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
-
-    def _was_moved(self) -> bool:
-        try:
-            return not os.path.samestat(os.stat(self._path), os.fstat(self._descriptor))
-        except FileNotFoundError:
-            return True
 
 
 class _Stream:
@@ -73,7 +45,7 @@ class _Stream:
             self._stream.write(data.decode())
             self._stream.flush()
         else:  # A thread that hung in the stream itself would hold the stream's lock, which the process needs to exit.
-            _write_all(self._descriptor, data)
+            write_all(self._descriptor, data)
 
     def close(self) -> None:
         """Leave the stream open for the rest of the program."""
@@ -91,7 +63,7 @@ class AuditLogService(Service):
         self._path = path
         self._worker = worker
         self._clock = clock
-        self._output: _File | _Stream
+        self._output: AppendedFile | _Stream
         self._lines: list[bytes] = []  # The lines that were not passed to the worker yet.
         self._writes = 0  # The number of writes that the worker has not finished.
         self._searches = 0  # The number of searches that the worker has not finished.
@@ -100,7 +72,7 @@ class AuditLogService(Service):
 
     def startService(self) -> None:
         """Open the file for appending; raises OSError if it cannot be written."""
-        self._output = _Stream(sys.stdout) if self._path == _STANDARD_OUTPUT else _File(self._path)
+        self._output = _Stream(sys.stdout) if self._path == _STANDARD_OUTPUT else AppendedFile(self._path)
         super().startService()
         self._worker.start()
 
@@ -173,14 +145,3 @@ class AuditLogService(Service):
     def _not_stopped(self, failure: Failure) -> None:
         failure.trap(TimeoutError)
         _log.error("the audit log {name} hangs; its last lines are lost", name=self._path)
-
-
-def _write_all(descriptor: int, data: bytes) -> None:
-    rest = memoryview(data)
-    while rest:
-        try:
-            rest = rest[os.write(descriptor, rest) :]
-        except BlockingIOError:  # Another process that shares standard output has made it non-blocking.
-            poll = select.poll()
-            poll.register(descriptor, select.POLLOUT)
-            poll.poll()

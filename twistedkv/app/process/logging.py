@@ -6,9 +6,9 @@ import json
 import os
 import re
 import signal
-import stat
 import sys
 from collections.abc import Callable, Mapping
+from contextlib import closing, suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -30,13 +30,12 @@ from twisted.logger import (
     formatEvent,
     textFileLogObserver,
 )
-from twisted.python.logfile import LogFile
 from zope.interface import provider
 
 from twistedkv.app.process.logstream import LogStream
 from twistedkv.app.process.systemd import JOURNAL, JournalObserver, is_journal, with_priority
 from twistedkv.config.options import JSON, Config
-from twistedkv.config.types import LogRotation
+from twistedkv.files.logs import AppendedFile
 
 _DAEMON_LOG = "twistd.log"  # twisted/scripts/_twistd_unix.py, UnixAppLogger
 _PORT_MESSAGE = re.compile(r"twistedkv starting on |\((TCP|UNIX) Port .* Closed\)")  # twisted/internet/tcp.py, unix.py
@@ -64,6 +63,7 @@ class ProcessLog:
         write_to: ``stdout``, ``stderr``, ``systemd/journal``, paths of files, or functions that create an observer.
         otherwise: the path of another file, used if one cannot be written.
         journal: the socket of systemd's journal.
+        owner: the user that the process is about to become, if any.
     """
 
     def __init__(
@@ -72,16 +72,18 @@ class ProcessLog:
         *write_to: str | Callable[[], ILogObserver],
         otherwise: Path | None = None,
         journal: str = JOURNAL,
+        owner: int | None = None,
     ) -> None:
         self._config = config
         self._write_to = write_to
         self._otherwise = otherwise
         self._journal = journal
-        self._files: list[LogFile] = []
+        self._owner = -1 if owner is None else owner
+        self._files: list[AppendedFile] = []
+        self._audit_file: os.stat_result | None = None
         self._streams: list[LogStream] = []
         self._previous: dict[int, Any] = {}  # The handlers from before watch(), by signal.
-        # All threads log. Without the lock, one of them could write to a file that another has closed to rotate it.
-        self._writing = RLock()
+        self._writing = RLock()  # All threads log.
 
     def observer(self) -> ILogObserver:
         """Create the observer that twistd logs to.
@@ -127,17 +129,28 @@ class ProcessLog:
         self._streams.append(LogStream(descriptor, self._writing))
         return cast(TextIO, self._streams[-1])
 
-    def _open(self, path: str) -> LogFile:
+    def _open(self, path: str) -> AppendedFile:
         rotation = self._config.log_rotation_config_json if self._config.enable_log_rotation else None
         try:
-            file = _open(path, rotation)
+            file = AppendedFile(path, rotation, restricts=True, owner=self._owner)
         except OSError:
             if self._otherwise is None:
                 raise
             self._otherwise.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            file = _open(str(self._otherwise), rotation)
+            file = AppendedFile(str(self._otherwise), rotation, restricts=True, owner=self._owner)
         self._files.append(file)
         return file
+
+    def take_over(self, opened: TextIO) -> AppendedFile:
+        """Replace a log file that ``twist`` has opened by one that can be rotated."""
+        with opened:
+            self._files.append(AppendedFile(opened.name))
+        return self._files[-1]
+
+    def note_audit_log(self) -> None:
+        """Remember the audit log's file, so that :meth:`rotate` can tell whether another program has replaced it."""
+        with suppress(OSError):
+            self._audit_file = os.stat(self._config.audit_log)
 
     def watch(self, reactor: IReactorFromThreads) -> None:
         """Rotate a log file on SIGHUP, and on SIGUSR1 as twistd does. Earlier handlers are still called."""
@@ -162,46 +175,15 @@ class ProcessLog:
 
     def rotate(self) -> None:
         """Start a new file. The old one gets the suffix ``.1``, unless another program has already moved it."""
-        if os.path.exists(self._config.audit_log):
-            audit_log = _open(self._config.audit_log)
-            audit_log.rotate()  # The member notices that its file was moved.
-            audit_log.close()
+        with suppress(OSError):
+            found = os.stat(self._config.audit_log)
+            if found.st_size and os.path.samestat(found, self._audit_file or found):
+                with closing(AppendedFile(self._config.audit_log, restricts=True)) as audit_log:
+                    audit_log.rotate()  # The member notices that its file was moved.
+        self.note_audit_log()
         with self._writing:
             for file in self._files:
-                if self._is_in_place(file):
-                    file.rotate()
-                else:
-                    # The program that moved the file may have created a new one.
-                    file.defaultMode = _mode_of(file.path)
-                    file.reopen()
-
-    @staticmethod
-    def _is_in_place(file: LogFile) -> bool:
-        try:
-            return os.path.samestat(os.stat(file.path), os.fstat(file._file.fileno()))
-        except FileNotFoundError:
-            return False
-
-
-def _open(path: str, rotation: LogRotation | None = None) -> LogFile:
-    path = os.path.abspath(path)
-    # Without a rule, logrotate or the operator decides when to send SIGHUP.
-    max_bytes, max_files = rotation or (None, None)
-    file: LogFile = LogFile.fromFullPath(
-        path, rotateLength=max_bytes, maxRotatedFiles=max_files, defaultMode=_mode_of(path)
-    )
-    return file
-
-
-def _mode_of(path: str) -> int:
-    """The mode for a log file: private, unless an existing file deliberately gives access to a group."""
-    try:
-        found = os.stat(path)
-    except FileNotFoundError:
-        return 0o600
-    mode = stat.S_IMODE(found.st_mode)
-    # The mode of /dev/null is never changed.
-    return 0o600 if stat.S_ISREG(found.st_mode) and mode & stat.S_IRWXO else mode
+                file.rotate()
 
 
 def json_line(event: LogEvent) -> str:
@@ -238,8 +220,18 @@ def log_of_twistd(options: Mapping[str, Any], config: Config) -> ProcessLog | No
     if name == "-" or (not name and options["nodaemon"]):
         return ProcessLog(config, "stdout")
     if name:
-        return ProcessLog(config, os.path.join(options["rundir"], name))
-    return ProcessLog(config, _DAEMON_LOG, otherwise=config.data_dir / _DAEMON_LOG)
+        return ProcessLog(config, os.path.join(options["rundir"], name), owner=options.get("uid"))
+    return ProcessLog(config, _DAEMON_LOG, otherwise=config.data_dir / _DAEMON_LOG, owner=options.get("uid"))
+
+
+def log_of_twist(options: dict[str, Any], config: Config) -> ProcessLog | None:
+    """The log for twist's options, which keep their level and format. None unless they name a regular file."""
+    name = getattr(options.get("logFile"), "name", None)
+    if not isinstance(name, str) or not os.path.isfile(name):
+        return None
+    log = ProcessLog(config)
+    options["logFile"] = log.take_over(options["logFile"])
+    return log
 
 
 def log_of_command(config: Config) -> ProcessLog:

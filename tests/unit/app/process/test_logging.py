@@ -26,7 +26,7 @@ from zope.interface import Interface, implementer
 
 from tests.support.members.workers import InlineWorker
 from twistedkv.app.member.auditfile import AuditLogService
-from twistedkv.app.process.logging import ProcessLog, log_of_command, log_of_twistd
+from twistedkv.app.process.logging import ProcessLog, log_of_command, log_of_twist, log_of_twistd
 from twistedkv.app.process.service import MemberProcess
 from twistedkv.app.process.startup import StartupReporter
 from twistedkv.app.service import MemberService
@@ -56,17 +56,17 @@ class LogTests(SynchronousTestCase):
         )
 
     def test_thread_logs_during_a_rotation(self) -> None:
-        """A line of another thread is not lost if it comes while the file is closed to be opened again."""
+        """A line of another thread is not lost if it comes while the file is being opened again."""
         log, write = self.open()
         (file,) = log._files
-        writer, open_file = Thread(target=write, args=("from a thread",)), file._openFile
+        writer, open_file = Thread(target=write, args=("from a thread",)), file._open
 
-        def open_later() -> None:
+        def open_later() -> int:
             writer.start()
             writer.join(0.05)  # times out, because the thread has to wait
-            open_file()
+            return open_file()
 
-        self.patch(file, "_openFile", open_later)
+        self.patch(file, "_open", open_later)
         self.path.rename(self.path.with_suffix(".old"))
         log.rotate()
         writer.join()
@@ -142,6 +142,28 @@ class LogTests(SynchronousTestCase):
         self.assertEqual(path.with_name("audit.1").read_text(), "first\n")
         self.assertEqual(path.read_text(), "second\n")
         self.assertEqual(path.stat().st_mode & 0o777, 0o600)
+
+    def test_audit_log_is_not_rotated_twice(self) -> None:
+        """A signal after logrotate's `create` or `copytruncate` renames nothing."""
+        path = self.path.with_name("audit")
+        path.write_text("first")
+        log = ProcessLog(load_config({"audit-log": str(path)}, {}))
+        log.note_audit_log()
+        path.rename(f"{path}.1")
+        for content in ("second", ""):
+            path.write_text(content)
+            log.rotate()
+            self.assertEqual(path.with_name("audit.1").read_text(), "first")
+
+    def test_twist(self) -> None:
+        """The file of `twist --log-file` keeps its mode, and continues after a rotation."""
+        options = {"logFile": self.path.open("a")}
+        self.path.chmod(0o644)
+        log_of_twist(options, load_config({}, {}))
+        self.addCleanup(options["logFile"].close)
+        moved = self.path.rename(f"{self.path}.1")
+        options["logFile"].write("line")
+        self.assertEqual((self.path.read_text(), moved.stat().st_mode & 0o777), ("line", 0o644))
 
     def test_file_that_was_moved_away(self) -> None:
         """If another program has moved the file, a new one is created and nothing is renamed."""

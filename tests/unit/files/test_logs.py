@@ -1,0 +1,59 @@
+"""Log files that another program rotates."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from twisted.logger import capturedLogs
+from twisted.trial.unittest import SkipTest, SynchronousTestCase
+
+from twistedkv.files.logs import AppendedFile
+
+
+class AppendedFileTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.path = Path(self.mktemp()).with_name("log")
+        self.file = AppendedFile(str(self.path))
+        self.addCleanup(self.file.close)
+        self.file.write("first")
+
+    def contents(self) -> dict[str, str]:
+        return {path.name: path.read_text() for path in self.path.parent.iterdir()}
+
+    def test_copytruncate(self) -> None:
+        """The file starts at its beginning, and logrotate's signal does not rotate it again."""
+        os.truncate(self.path, 0)
+        self.file.write("second")
+        self.file.rotate()
+        self.assertEqual(self.contents(), {"log": "second"})
+
+    def test_create(self) -> None:
+        """The new file is used at once. Logrotate's signal does not rotate it again, but a later one does."""
+        self.path.rename(f"{self.path}.1")
+        self.path.touch()
+        self.file.write("second")
+        self.file.rotate()
+        self.assertEqual(self.contents(), {"log": "second", "log.1": "first"})
+        self.file.rotate()
+        self.assertEqual(self.contents(), {"log": "", "log.1": "second", "log.2": "first"})
+
+    def test_new_file_cannot_be_opened(self) -> None:
+        """The error is logged once, and lines go to the old file for as long as it lasts."""
+        self.path.rename(f"{self.path}.1")
+        self.path.mkdir()
+        with capturedLogs() as events:
+            self.file.rotate()
+            self.file.write(" second")
+        self.assertEqual(len(events), 1)
+        self.path.rmdir()
+        self.file.write("third")
+        self.assertEqual(self.contents(), {"log": "third", "log.1": "first second"})
+
+    def test_owner(self) -> None:
+        """The user of --uid gets a new file, but never an existing one."""
+        if os.geteuid():
+            raise SkipTest("needs root")
+        for path, owner in ((self.path, 0), (self.path.with_name("new"), 1)):
+            AppendedFile(str(path), owner=1).close()
+            self.assertEqual(path.stat().st_uid, owner)

@@ -1,0 +1,145 @@
+"""Log files that this process rotates, or another program such as logrotate. All calls block."""
+
+from __future__ import annotations
+
+import os
+import select
+import stat
+import time
+from contextlib import suppress
+from threading import RLock
+from typing import Final
+
+from twisted.logger import Logger
+
+from twistedkv.files.private import opener, ownership_advice
+
+CREATE_WAIT_S: Final = 0.05  # The time that logrotate gets to create the new file. It fails if the file exists.
+_APPEND: Final = os.O_WRONLY | os.O_APPEND  # Without O_APPEND, a write after a truncation leaves NUL bytes.
+
+_log = Logger()
+
+
+class AppendedFile:
+    """Appends to the file at a path. After that was moved, it uses the new file, or the old one if it cannot.
+
+    Args:
+        rotation: the size in bytes at which the file is rotated, and the number of old files to keep.
+        restricts: make an existing file private if everybody has access to it.
+        owner: the user that this process is about to become. It gets a new file, because logrotate copies the owner.
+    """
+
+    def __init__(
+        self, path: str, rotation: tuple[int, int | None] | None = None, *, restricts: bool = False, owner: int = -1
+    ) -> None:
+        self._path = os.path.abspath(path)
+        self._max_bytes, self._max_files = rotation or (0, None)
+        self._restricts = restricts
+        self._root = os.stat("/")
+        self._lock = RLock()
+        self._size_bytes = 0
+        self._was_rotated = False  # Whether another program has rotated the file since the last call of rotate().
+        self._is_outdated = False  # Whether the new file could not be opened.
+        if owner >= 0:
+            with suppress(OSError), open(path, "xb", opener=opener) as created:
+                os.fchown(created.fileno(), owner, -1)
+        self._descriptor = self._open()
+
+    def write(self, data: bytes | str) -> None:
+        """Append ``data``; text in UTF-8."""
+        encoded = data.encode() if isinstance(data, str) else data
+        with self._lock:
+            self._follow()
+            if self._max_bytes and self._size_bytes >= self._max_bytes:
+                self._begin_next()
+            write_all(self._descriptor, encoded)
+            self._size_bytes += len(encoded)
+
+    def flush(self) -> None:
+        """Do nothing, because there is no buffer."""
+
+    def rotate(self) -> None:
+        """Start a new file. The old one gets the suffix ``.1``, unless another program has already rotated it."""
+        with self._lock:
+            self._follow()
+            if not self._was_rotated:
+                self._begin_next()
+            self._was_rotated = False
+
+    def close(self) -> None:
+        """Close the file."""
+        os.close(self._descriptor)
+
+    def _open(self) -> int:
+        # In a directory like /tmp, Linux refuses O_CREAT for another user's file.
+        descriptor = opener(self._path, _APPEND if os.path.exists(self._path) else _APPEND | os.O_CREAT)
+        found = os.fstat(descriptor)
+        self._size_bytes = found.st_size
+        if self._restricts and stat.S_ISREG(found.st_mode) and found.st_mode & stat.S_IRWXO:
+            with suppress(OSError):
+                os.fchmod(descriptor, 0o600)
+        return descriptor
+
+    def _reopen(self) -> None:
+        former, self._descriptor = self._descriptor, self._open()
+        self._is_outdated = False
+        os.close(former)
+
+    def _follow(self) -> None:
+        """Notice a rotation by another program."""
+        ours = os.fstat(self._descriptor)
+        self._was_rotated |= ours.st_size < self._size_bytes
+        self._size_bytes = ours.st_size
+        if not self._was_moved(ours):
+            return
+        self._was_rotated = True
+        if not self._is_outdated and not os.access(self._path, os.W_OK):
+            time.sleep(CREATE_WAIT_S)  # noqa: TID251 - any thread may log, and this happens once in a rotation
+        try:
+            self._reopen()
+        except OSError as error:
+            if not self._is_outdated:
+                self._is_outdated = True  # This comes first, because the message may be written to this file.
+                reason = f"{error.strerror}{ownership_advice(error)}"
+                _log.error("cannot open {path}; still writing to the old file: {why}", path=self._path, why=reason)
+
+    def _was_moved(self, ours: os.stat_result) -> bool:
+        try:
+            found = os.stat(self._path)
+        except FileNotFoundError:
+            return os.path.samestat(os.stat("/"), self._root)  # After a chroot, the path has another meaning.
+        except OSError:  # After a change of user, the directory may be inaccessible.
+            return False
+        # In a daemon, /dev/stdout becomes /dev/null.
+        return not os.path.samestat(found, ours) and not stat.S_ISCHR(found.st_mode)
+
+    def _begin_next(self) -> None:
+        path, ours = self._path, os.fstat(self._descriptor)
+        directory, name = os.path.split(path)
+        with suppress(OSError):  # The log continues in the open file.
+            if not stat.S_ISREG(ours.st_mode) or not os.path.samestat(os.stat(path), ours):
+                return
+            names = (other.rpartition(".") for other in os.listdir(directory))
+            numbers = [int(end) for start, _, end in names if start == name and end.isdecimal() and end[0] != "0"]
+            # If the file cannot be renamed, as at a mount point, the older ones must stay.
+            os.rename(path, f"{path}.rotating")
+            for number in sorted(numbers, reverse=True):
+                if self._max_files is not None and number >= self._max_files:
+                    os.remove(f"{path}.{number}")
+                else:
+                    os.rename(f"{path}.{number}", f"{path}.{number + 1}")
+            os.rename(f"{path}.rotating", f"{path}.1")
+            self._reopen()
+            os.fchmod(self._descriptor, stat.S_IMODE(ours.st_mode))
+
+
+def write_all(descriptor: int, data: bytes) -> None:
+    """Write all of ``data``, and wait for the reader if necessary."""
+    rest = memoryview(data)
+    while rest:
+        try:
+            rest = rest[os.write(descriptor, rest) :]
+        except BlockingIOError:  # Another process that shares standard output has made it non-blocking.
+            poll = select.poll()
+            poll.register(descriptor, select.POLLOUT)
+            poll.poll()
