@@ -28,6 +28,7 @@ CHILDREN = [
     "peer-port",
     "raft",
     "tasks",
+    "lost-files",
     "leaderless",
     "certificate-register",
     "audit-log",

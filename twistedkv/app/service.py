@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import replace
 from enum import Enum
 from functools import partial
 from time import monotonic
@@ -22,6 +23,7 @@ from twisted.python.failure import Failure
 from twisted.python.runtime import seconds as wall_clock
 
 from twistedkv.app.data.directory import DataDirectoryError
+from twistedkv.app.data.urls import record_storage, recorded_storage
 from twistedkv.app.freeports import real_ports
 from twistedkv.app.hints import explain_port
 from twistedkv.app.member.directory import DataDirectoryService
@@ -47,7 +49,7 @@ from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.state.auth.store import ROOT
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError
-from twistedkv.storage.wal.base import WALUnavailableError
+from twistedkv.storage.wal.base import WALMissingError, WALUnavailableError
 from twistedkv.storage.wal.files import WALDamagedError, WALError
 
 if TYPE_CHECKING:
@@ -227,7 +229,9 @@ class MemberService(OrderedMultiService):
                 self._fail("the member could not start: {reason}", error)
 
     async def _start(self) -> None:
-        self.add("data-directory", DataDirectoryService(self.config, self._reactor))
+        self._repair.check_wal()
+        config = replace(self.config, import_etcd="") if self._repair.was_running else self.config
+        self.add("data-directory", DataDirectoryService(config, self._reactor))
         await self.start_children()
         with real_ports(self.config) as self.config:
             self.add("certificates", certificates := CertificatesService(self.config, self._platform))
@@ -292,6 +296,8 @@ class MemberService(OrderedMultiService):
             _log.critical(message, reason=explain(error))
         else:
             _log.failure(message, failure=Failure(error), reason=explain(error))
+        if isinstance(error, WALMissingError):
+            _prevent_bootstrap(self.config)
         self._phase, self._failure = _Phase.FAILED, error
         # Closing is deferred, because the start may have called this, and cannot be cancelled while it runs.
         self._scheduled_close = self._reactor.callLater(0, self._close_after_failure)
@@ -328,6 +334,14 @@ def use_monotonic_time(reactor: object) -> None:
         raise ValueError("the reactor already has delayed calls; call use_monotonic_time first")
     offset_s = wall_clock() - monotonic()
     reactor.seconds = lambda: monotonic() + offset_s  # type: ignore[attr-defined]
+
+
+def _prevent_bootstrap(config: Config) -> None:
+    """Record again that the member had data. Otherwise its supervisor would restart it as an empty store."""
+    with suppress(OSError):
+        config.data_dir.mkdir(mode=0o700, exist_ok=True)
+        if recorded_storage(config.data_dir) is None:
+            record_storage(config.data_dir, config.storage)
 
 
 def _warn_of_plaintext(config: Config) -> None:

@@ -18,6 +18,7 @@ from tests.support.members.nopeers import NoPeers
 from tests.support.members.workers import InlineWorker
 from twistedkv.app.data.service import StorageService
 from twistedkv.app.data.urls import record_storage
+from twistedkv.app.member.lostfiles import LostFilesCheck
 from twistedkv.app.member.raft import PeerPortService, RaftService
 from twistedkv.app.platform import Platform
 from twistedkv.app.service import MemberService
@@ -173,6 +174,7 @@ class Machine(Platform):
         member = self.build_member(host, storage.contents, tokens)
         tree.add("peer-port", PeerPortService(config, member.cluster.peers, None, {}))
         tree.add("raft", RaftService(member, on_stopping=storage.limit_waiting))
+        tree.add("lost-files", LostFilesCheck(member))
         await tree.start_children()
         tracker.caught_up(member.state.applier.store.revision)
         record_storage(config.data_dir, config.storage)

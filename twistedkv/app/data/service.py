@@ -39,7 +39,7 @@ from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.consistency import times_repair
 from twistedkv.storage.mvcc.index import KeyIndex
-from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALLocation
+from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALLocation, WALMissingError
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.files import RecoveredLog
 
@@ -147,6 +147,8 @@ class StorageService(Service):
             and await self.wal_worker.run(directory.exceeds_memory)
         )
         if current_location is None:
+            if self._repair.was_running:  # A repair never bootstraps.
+                raise WALMissingError(location)
             loaded = await self._load(backend)
             open_wal = await self._bootstrap(loaded, location, keyring)
         else:
@@ -189,6 +191,7 @@ class StorageService(Service):
         with self._while_loading():
             wal, recovered = await self.wal_worker.run(opener or location.open)
         self._wal = wal
+        self._repair.note_wal(wal)
         return _OpenWAL(location, wal, recovered)
 
     async def _load(self, backend: Backend) -> LoadedState:

@@ -25,6 +25,7 @@ from twistedkv.app.member.api import ClientPortsService
 from twistedkv.app.member.auditfile import AuditLogService
 from twistedkv.app.member.exposure import PortExposure
 from twistedkv.app.member.leaderless import LeaderlessService
+from twistedkv.app.member.lostfiles import LostFilesCheck
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.member.probes import CHECK_INTERVAL_S, ProbesService
 from twistedkv.app.member.raft import LeadershipService, PeerPortService, RaftService
@@ -239,6 +240,9 @@ class _Assembly:
         tree.add("raft", RaftService(member, on_stopping=storage.limit_waiting))
         tasks = BackgroundTasks(member)
         tree.add("tasks", tasks)
+        if config.initial_corrupt_check:
+            tasks.getServiceNamed("corruption-check").hold_entries()
+        tree.add("lost-files", LostFilesCheck(member))
         leaderless = LeaderlessService(member, self._ports, MemberMetrics(member, self._reconfiguration), on_failure)
         tree.add("leaderless", leaderless)
         remember_replica(config, member.cluster.membership.members.get(member.cluster.member_id))

@@ -18,11 +18,19 @@ from twisted.internet.defer import Deferred, TimeoutError
 from twisted.logger import ILogObserver, Logger
 from twisted.python.components import Componentized
 
+from twistedkv.app.data.urls import recorded_storage
 from twistedkv.app.process.busypoll import BusyPoller
 from twistedkv.app.process.garbage import GarbagePolicy
 from twistedkv.app.process.logging import ProcessLog
 from twistedkv.app.process.reservations import reduce_reservations
-from twistedkv.app.process.startup import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS, StartupReporter, stop_once
+from twistedkv.app.process.startup import (
+    DATA_LOST_STATUS,
+    HALTED_STATUS,
+    REMOVED_STATUS,
+    START_FAILED_STATUS,
+    StartupReporter,
+    stop_once,
+)
 from twistedkv.app.process.systemd import ServiceManager
 from twistedkv.app.process.turns import TurnMonitor
 from twistedkv.app.service import MemberService, assemble_member, explain, use_monotonic_time
@@ -30,6 +38,7 @@ from twistedkv.client.config.certificates import recording
 from twistedkv.config.options import Config
 from twistedkv.errors import RemovedError
 from twistedkv.scheduling.reactor import Reactor
+from twistedkv.storage.wal.base import WALMissingError
 
 MAX_STOP_S: Final = 25.0  # This is less than the time that Kubernetes waits before it kills a process.
 # After each system call, the reactor may have to wait this long for the storage thread. Python's default is 5 ms.
@@ -101,6 +110,8 @@ class MemberProcess(MultiService):
 
     def _started(self, _: None, role: str, status: str) -> None:
         self._has_started = True
+        if self._log_output is not None:
+            self._log_output.note_audit_log()
         _log.info("the {role} has started; process id {pid}", role=role, pid=os.getpid())
         self._startup.started()
         self._systemd.ready(status)
@@ -108,6 +119,8 @@ class MemberProcess(MultiService):
     def _failed(self, error: BaseException) -> None:
         if isinstance(error, RemovedError):
             status = REMOVED_STATUS
+        elif isinstance(error, WALMissingError) and recorded_storage(self._member.config.data_dir) is None:
+            status = DATA_LOST_STATUS
         else:
             status = HALTED_STATUS if self._has_started else START_FAILED_STATUS
         self._startup.ended(status, explain(error))

@@ -21,6 +21,7 @@ from twistedkv.scheduling.reactor import Reactor
 
 START_FAILED_STATUS = 2
 HALTED_STATUS = 1  # The member had to stop itself after it had started.
+DATA_LOST_STATUS = 3  # The data directory is gone, so a restart would begin without data.
 REMOVED_STATUS = 0  # As in etcd, a removed member exits with 0, so that a supervisor does not restart it.
 
 _STARTED = b"started"  # Error messages use the same pipe, and end with a newline.

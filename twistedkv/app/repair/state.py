@@ -14,7 +14,7 @@ from twistedkv.scheduling.transitions import Transitions
 from twistedkv.storage.backend import DamagedError, DatabaseUnavailableError, UnreadableError
 from twistedkv.storage.encryption.sources import KeysUnavailableError
 from twistedkv.storage.mvcc.fetching import RowsGoneError
-from twistedkv.storage.wal.base import WALFailedError, WALUnavailableError
+from twistedkv.storage.wal.base import DurableWAL, WALFailedError, WALUnavailableError
 
 WINDOW_S = 600.0  # The period in which the following two limits are counted.
 MAX_REPAIRS = 3  # A running member is repaired at most this often. After that, its disk cannot be trusted.
@@ -69,6 +69,7 @@ class RepairTracker:
         self.reason = ""
         self.was_running = False
         self._now_s = now_s
+        self._wal: DurableWAL | None = None
         self._repaired_s: list[float] = []
         self._false_alarms: list[_FalseAlarm] = []
 
@@ -84,6 +85,15 @@ class RepairTracker:
         self.was_running = True
         self.suspect(error.without_advice)
         return True
+
+    def note_wal(self, wal: DurableWAL) -> None:
+        """Remember the WAL that the member has opened."""
+        self._wal = wal
+
+    def check_wal(self) -> None:
+        """Raise WALMissingError unless that WAL is still there. Otherwise a repair would serve no data, or old data."""
+        if self._wal is not None:
+            self._wal.check_files()
 
     def may_pass(self, error: BaseException) -> bool:
         """Whether a start that has failed with this error is worth repeating.

@@ -76,6 +76,7 @@ class ReadIndexQueue:
         self._retry_at_s = 0.0  # When it starts even without new reads.
         self._has_timer = False  # Whether _spacing_ended() is scheduled.
         self.retries = 0
+        self.confirmed_index = 0  # The index of the last confirmed round.
         self.lost_rounds = 0  # How often a change of leader has interrupted rounds.
         # The reads that wait until an index is applied, in the order of their rounds.
         self._confirmed: deque[tuple[int, list[PendingRead]]] = deque()
@@ -167,6 +168,7 @@ class ReadIndexQueue:
             return
         if self._rounds:
             self._retry_at_s = max(self._retry_at_s, self._rounds[0].began_s + RETRY_S)
+        self.confirmed_index = index
         self._confirmed.append((index, [read for read in reads if read.needs_state]))
         for read in reads:
             if not read.needs_state:

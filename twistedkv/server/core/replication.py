@@ -9,7 +9,7 @@ the same changes in the same order.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -31,6 +31,8 @@ from twistedkv.state.cluster.members import members_json
 from twistedkv.state.cluster.versions import versions_json
 from twistedkv.storage.keyring import Keyring
 
+_FROM_LEADER = (MessageType.APPEND, MessageType.HEARTBEAT, MessageType.SNAPSHOT)
+
 _log = Logger()
 
 
@@ -51,6 +53,7 @@ class Replicator:
         self.committed = self.applier.membership.copy()
         self._recently_served: set[int] = set()  # Voters that have asked this learner for its state.
         self._routes: dict[MessageType, Callable[[Message], None]] = {}
+        self._on_held: Callable[[int], None] | None = None
 
     def connect(
         self, peers: PeerTransport, forwarded: ForwardedProposals, release: ReportedRelease, outgoing: OutgoingSnapshots
@@ -64,6 +67,10 @@ class Replicator:
     def route(self, kind: MessageType, receive: Callable[[Message], None]) -> None:
         """Pass the messages of a type that is not for Raft to ``receive``. Call this before :meth:`start`."""
         self._routes[kind] = receive
+
+    def hold_entries(self, on_held: Callable[[int], None] | None) -> None:
+        """Drop entries and snapshots, which the leader repeats, and call ``on_held`` with its ID. None ends that."""
+        self._on_held = on_held
 
     def start(self) -> None:
         """Add all other members to the transport."""
@@ -170,6 +177,10 @@ class Replicator:
                 self._routes[message.type](message)
             elif self.ownership is not None and not self.ownership.is_certain:
                 pass  # Another process may have taken over the WAL, so this Raft node must not act.
+            elif self._on_held is not None and message.type in _FROM_LEADER:
+                if message.type is MessageType.HEARTBEAT:  # Without a response, the leader could lose its quorum.
+                    self.node.step(replace(message, commit=0))
+                self._on_held(message.sender)
             elif message.type in PROPOSALS:
                 self.forwarded.add(message)
             elif learnersnapshot.is_request(message):

@@ -1,8 +1,9 @@
 """Corruption checks: compares the data of all members by their HashKV at the same revision.
 
-There are three optional checks. The initial check runs before a member serves clients; the member does not start if its
-data differ from the others'. The periodic check runs on the leader and raises the CORRUPT alarm for each member whose
-data differ from the leader's, which stops all writes to the cluster. Members that do not answer are logged and skipped.
+There are three optional checks. The initial check runs before a member takes a leader's entries or, if that proves
+nothing, before it serves clients; the member does not start if its data differ from the others'. The periodic check
+runs on the leader and raises the CORRUPT alarm for each member whose data differ from the leader's, which stops all
+writes to the cluster. Members that do not answer are logged and skipped.
 The third check compares the hashes that all members have stored at their compactions.
 
 Source: etcd ``server/etcdserver/corrupt.go``. etcd 3.5 raises the alarm for member 0, because it does not decide which
@@ -13,12 +14,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 import orjson
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 from twistedkv.errors import CompactedError, FutureRevisionError, InconsistentDataError, KVError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
@@ -27,6 +30,7 @@ from twistedkv.protocols.http import JSON, CompleteResponse, HeaderFields, error
 from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.raft.messages import Role
 from twistedkv.raft.node import RaftNode
+from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
@@ -44,6 +48,8 @@ HASH_TIMEOUT_S: Final = 60.0  # The time for another member to hash all its data
 _PREFIX: Final = "etcdserver: "  # The prefix of a KVError's text. Members leave it out in answers to each other.
 _COMPACTED: Final = CompactedError.text.removeprefix(_PREFIX)
 _FUTURE: Final = FutureRevisionError.text.removeprefix(_PREFIX)
+_CONTENT_TYPE: Final = (("Content-Type", "application/json"),)
+_SAME: Final = "the data at revision {revision} is the same as on {peers}"
 _NO_MESSAGE: Final = error_text(400, "error unmarshalling request")
 
 _log = Logger()
@@ -117,8 +123,7 @@ async def answer_hash(request: PeerRequest, *, own_hash: HashAt, cluster_id: int
 async def ask_hashes(cluster: ClusterParts, revision: int) -> dict[int, MemberHash]:
     """Ask all other members for their hash at a revision. Returns the hashes that arrive, by member id."""
     body = orjson.dumps({"revision": revision})
-    content_type = (("Content-Type", "application/json"),)
-    return await ask_others(cluster, HASHKV_PATH, _decode, body, content_type, HASH_TIMEOUT_S)
+    return await ask_others(cluster, HASHKV_PATH, _decode, body, _CONTENT_TYPE, HASH_TIMEOUT_S)
 
 
 @dataclass(kw_only=True, eq=False)
@@ -172,14 +177,88 @@ class CorruptionCheck(MemberComparison):
     own_hash: HashAt
     reads: ReadIndexQueue
 
+    _asked_leaders: set[int] = field(default_factory=set)
+    _released: DeferredGroup[None] = field(default_factory=DeferredGroup)
+    _committed_at_start = 0
+    _is_holding = False
+    _matches_leader = False
+
+    def hold_entries(self) -> None:
+        """Take no entries until the data was compared with their sender's. Call this before Raft starts.
+
+        Members that have lost their data bootstrap a cluster with the same IDs, so Raft would accept its entries. etcd
+        compares before it starts Raft, which waits for unreachable members, and misses those that start later.
+        """
+        self._is_holding = True
+        self._committed_at_start = self.node.log.committed
+        self.cluster.replication.hold_entries(self._on_held)
+
+    def _on_held(self, leader: int) -> None:
+        has_replayed = self.cluster.replication.applier.applied_index >= self._committed_at_start
+        if has_replayed and leader not in self._asked_leaders:
+            self._asked_leaders.add(leader)
+            comparing = Deferred.fromCoroutine(self._compare_with_leader(leader))
+            comparing.addErrback(self._not_compared).addCallback(self._release)
+
+    async def _compare_with_leader(self, leader: int) -> None:
+        async def ask(revision: int) -> MemberHash:
+            body, peers = orjson.dumps({"revision": revision}), self.cluster.peers
+            return _decode(await peers.ask(leader, "GET", HASHKV_PATH, body, _CONTENT_TYPE, HASH_TIMEOUT_S))
+
+        ours = await self.own_hash(0)
+        revision = ours.revision
+        if revision == 1:  # This member has no data.
+            return
+        try:
+            theirs = await ask(revision)
+        except FutureRevisionError:
+            theirs = await ask(0)
+            revision = theirs.revision
+            ours = await self.own_hash(revision)
+        if theirs.compact_revision != ours.compact_revision:
+            raise CompactedError
+        if theirs.hash != ours.hash:
+            raise self._inconsistency(revision, [f"{leader:x}"])
+        self._matches_leader = revision == ours.revision
+        _log.info(_SAME, revision=revision, peers=f"{leader:x}")
+
+    def _not_compared(self, failure: Failure) -> None:
+        if failure.check(InconsistentDataError):
+            self.cluster.replication.lifecycle.halt(failure)
+        elif not self.cluster.replication.lifecycle.stopped:
+            _log.warn("cannot compare data with the leader before catching up: {error!r}", error=failure.value)
+
+    def _release(self, _: None = None) -> None:
+        if not self.cluster.replication.lifecycle.stopped:
+            self._is_holding = False
+            self.cluster.replication.hold_entries(None)
+            self._released.fire(None)
+
+    def _inconsistency(self, revision: int, peers: list[str]) -> InconsistentDataError:
+        return InconsistentDataError(
+            f"{self.cluster.member_id:x} found data inconsistency with peers: at revision {revision} it holds "
+            f"something else than {', '.join(peers)}"
+        )
+
     async def check_initially(self) -> None:
-        """Run the initial check.
+        """Finish the initial check, when the member has caught up.
 
         Raises:
             InconsistentDataError: the data differ from another member's.
             BackendError: our own database cannot be read.
         """
-        me = self.cluster.member_id
+        if self._is_holding and self._asked_leaders:
+            await self._released.add()
+        # This needs no common history. A learner is exempt, because a sole voter may answer with an old index.
+        is_voter = self.cluster.member_id in self.node.configuration.all_voters
+        if is_voter and 0 < self.reads.confirmed_index < self._committed_at_start:
+            raise InconsistentDataError(
+                f"{self.cluster.member_id:x} found data inconsistency with peers: it has committed index "
+                f"{self._committed_at_start}, the leader only {self.reads.confirmed_index}"
+            )
+        self._release()
+        if self._matches_leader:
+            return
         ours = await self.own_hash(0)
         differing: list[str] = []
         agreeing: list[str] = []
@@ -196,16 +275,9 @@ class CorruptionCheck(MemberComparison):
             else:
                 agreeing.append(f"{peer:x}")
         if differing:
-            raise InconsistentDataError(
-                f"{me:x} found data inconsistency with peers: at revision {ours.revision} it holds something else than "
-                f"{', '.join(differing)}"
-            )
+            raise self._inconsistency(ours.revision, differing)
         if agreeing:
-            _log.info(
-                "the data at revision {revision} is the same as on {peers}",
-                revision=ours.revision,
-                peers=", ".join(agreeing),
-            )
+            _log.info(_SAME, revision=ours.revision, peers=", ".join(agreeing))
 
     async def compare(self) -> None:
         """Compare the data once: raise the alarm for each member whose data differ from this leader's.

@@ -434,6 +434,7 @@ class SQLite(SeekingDialect):
 
     def _on_close(self, driver: sqlite3.Connection, _record: object) -> None:
         """Prevent the checkpoint of a closing connection after a failed sync, and in a start that is refused."""
+        self.files.before_close(driver)
         if self._sync_failed or not driver.total_changes:
             # An interrupted connection skips its checkpoint. This replaces SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, which
             # Python can set only from 3.12.

@@ -41,6 +41,17 @@ class DiskFullError(WALUnavailableError):
     """The disk is full."""
 
 
+class WALMissingError(WALError):
+    """Another program has deleted or replaced a part of the WAL of a running member."""
+
+    def __init__(self, what: object) -> None:
+        super().__init__(
+            f"the write-ahead log {what} was deleted, replaced or truncated while the member was using it. If it was "
+            "moved, move it back. Otherwise replace this member or, if no other member has the data, move the rest of "
+            "the log away and start once with --force-new-cluster to continue from the database, or restore a backup"
+        )
+
+
 class WALFailedError(WALError):
     """A write failed and the stored state is unknown. The WAL must be reopened."""
 
@@ -157,6 +168,9 @@ class DurableWAL(ABC):
     def is_owned(self) -> bool:
         """Whether this process certainly still owns the WAL. May be called on any thread."""
         return True
+
+    def check_files(self) -> None:  # noqa: B027 - a WAL on a server has no files
+        """Raise WALMissingError if the next start would not find this WAL's files. Also works after closing."""
 
     def confirm_owner(self) -> None:
         """Make :attr:`is_owned` true again for a while, if no other process has taken over the WAL.

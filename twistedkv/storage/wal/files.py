@@ -35,7 +35,14 @@ from twisted.logger import Logger
 
 from twistedkv.files.private import make_directory
 from twistedkv.storage.keyring import Keyring
-from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALFailedError, WALSegment, add_segment
+from twistedkv.storage.wal.base import (
+    DiskFullError,
+    DurableWAL,
+    WALFailedError,
+    WALMissingError,
+    WALSegment,
+    add_segment,
+)
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, Disk, drop_cache, read_written
 from twistedkv.storage.wal.format import (
     ALIGNMENT,
@@ -91,6 +98,19 @@ class DamagedEndError(WALError):
 @dataclass(slots=True)
 class _Segment(WALSegment):
     name: SegmentName
+    seen: os.stat_result
+
+    def is_in(self, directory: Path, *, is_open: bool) -> bool:
+        try:
+            found = os.stat(directory / str(self.name))
+        except OSError as error:  # Other errors say nothing about the file.
+            return error.errno not in (errno.ENOENT, errno.ENOTDIR)
+        # Some file systems keep an inode number only while the file is open.
+        is_same = os.path.samestat(found, self.seen) or (not is_open and found.st_mtime == self.seen.st_mtime)
+        if not is_same or found.st_size < self.seen.st_size:
+            return False
+        self.seen = found
+        return True
 
 
 class WAL(DurableWAL):
@@ -108,6 +128,7 @@ class WAL(DurableWAL):
         """Internal: use :meth:`create` or :meth:`open`."""
         super().__init__(keyring)
         self._directory = directory
+        self._paths = (directory, directory.absolute())  # The working directory may be renamed, or changed.
         self._metadata = metadata
         self._segment_bytes = segment_bytes
         self._disk = disk
@@ -227,6 +248,12 @@ class WAL(DurableWAL):
         self._retired -= released
         return released
 
+    def check_files(self) -> None:
+        """See :meth:`DurableWAL.check_files`."""
+        for segment in self._segments:
+            if not any(segment.is_in(path, is_open=segment is self._segments[-1]) for path in self._paths):
+                raise WALMissingError(self._directory / str(segment.name))
+
     def _retire(self) -> None:
         self._retired, self._limit = len(self._segments), self._offset
 
@@ -324,7 +351,7 @@ class WAL(DurableWAL):
         self._fd, self._seed, self._chain = fd, seed, chain
         self._offset = self._zeroed = used
         self._limit = size
-        add_segment(self._segments, _Segment(name), self._last_index)
+        add_segment(self._segments, _Segment(name, os.fstat(fd)), self._last_index)
         self.bytes_written += used
 
     def _recover(self, skip_damaged_end: bool, data_after: int) -> RecoveredLog:
@@ -355,7 +382,8 @@ class WAL(DurableWAL):
         self._key_ids = recovery.contents.key_ids
         self._resume(recovered, recovery.contents.last_index)
         for segment_end in recovery.ends:
-            segment = _Segment(segment_end.name, highest_index=segment_end.highest_index)
+            seen = os.stat(self._directory / str(segment_end.name))
+            segment = _Segment(segment_end.name, seen, highest_index=segment_end.highest_index)
             add_segment(self._segments, segment, segment_end.name.first_index - 1)
         self._open_end(end)
         self._end_segment_if_replaced()

@@ -21,12 +21,19 @@ from tests.unit.app.fakes import FakeAssembly, SlowService
 from twistedkv.app import service
 from twistedkv.app.data.directory import DataDirectory
 from twistedkv.app.process.service import MemberProcess, make_service
-from twistedkv.app.process.startup import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS, StartupReporter
+from twistedkv.app.process.startup import (
+    DATA_LOST_STATUS,
+    HALTED_STATUS,
+    REMOVED_STATUS,
+    START_FAILED_STATUS,
+    StartupReporter,
+)
 from twistedkv.app.service import MemberService, use_monotonic_time
 from twistedkv.config.load import load_config
 from twistedkv.errors import InconsistentDataError, RemovedError, StoppedError
 from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.storage.backend import DatabaseInUseError, DatabaseUnavailableError
+from twistedkv.storage.wal.base import WALMissingError
 from twistedkv.storage.wal.files import WALDamagedError
 
 
@@ -195,6 +202,14 @@ class MemberProcessTests(SynchronousTestCase):
         member.starting.callback(None)
         member.on_failure(OSError("the disk is gone"))
         self.assertEqual(self.launch.said[-1], (HALTED_STATUS, "the disk is gone"))
+
+    def test_loss_that_cannot_be_recorded(self) -> None:
+        """The exit status tells a supervisor that a restart would begin without data."""
+        self.patch(service, "record_storage", lambda *_: None)
+        member = self.start()
+        member.starting.callback(None)
+        member.on_failure(WALMissingError("wal"))
+        self.assertEqual([what for what, _ in self.launch.said], [None, DATA_LOST_STATUS])
 
     def test_removed_member(self) -> None:
         """A removed member ends with status 0, so that a supervisor does not restart it."""

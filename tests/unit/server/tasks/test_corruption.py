@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 from twisted.internet.defer import Deferred
 
@@ -11,6 +12,7 @@ from tests.unit.server.tasks.comparisoncase import ME, B, C, ComparisonCase
 from twistedkv.errors import CompactedError, FutureRevisionError
 from twistedkv.protocols.http import CompleteResponse
 from twistedkv.protocols.peer.interfaces import PeerVersion
+from twistedkv.raft.messages import Entry, Message, MessageType
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.tasks import corruption
 from twistedkv.server.tasks.background import peer_site
@@ -219,6 +221,68 @@ class InitialCheckTests(ComparisonCase):
         """The start fails if the member's own database cannot be read."""
         self.break_database()
         self.failureResultOf(Deferred.fromCoroutine(self.check.check_initially()), BackendError)
+
+
+class HeldEntriesTests(ComparisonCase):
+    """The initial check of a member that hears from the leader B."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.ours, self.check, node = self.hash(), self.task("corruption-check"), self.member.wal.node
+        self.last, self.term = node.log.last_index, node.term + 1
+        self.check.hold_entries()
+        self.receive(MessageType.HEARTBEAT, commit=self.last + 1)
+        self.assertEqual(node.leader, B)
+        self.assertFalse(self.takes_entry())
+
+    def receive(self, kind: MessageType, **fields: Any) -> None:
+        self.member.cluster.replication.received(Message(kind, ME, B, self.term, **fields))
+        self.turn()
+
+    def takes_entry(self) -> bool:
+        entry = Entry(index=self.last + 1, term=self.term, data=b"")
+        self.receive(MessageType.APPEND, index=self.last, log_term=self.term - 1, entries=[entry])
+        return self.member.wal.node.log.last_index > self.last
+
+    def answer(self, body: bytes, status: int = 200) -> None:
+        (asked,) = self.peers.take()
+        asked.answer(status, body)
+        self.turn()
+
+    def test_equal_data(self) -> None:
+        """The member catches up, and does not hash its data again."""
+        checked = Deferred.fromCoroutine(self.check.check_initially())
+        self.answer(self.body(self.ours._replace(revision=99)))
+        self.assertTrue(self.takes_entry())
+        self.successResultOf(checked)
+
+    def test_different_data(self) -> None:
+        """The member stops without the entry."""
+        self.answer(self.body(self.ours._replace(hash=1)))
+        self.assertIsInstance(self.station.failures.pop(), InconsistentDataError)
+        self.assertFalse(self.takes_entry())
+
+    def test_leader_with_fewer_revisions(self) -> None:
+        """The data are compared at the leader's revision."""
+        self.answer(b"mvcc: required revision is a future revision", 400)
+        self.answer(self.body(MemberHash(3, 1, -1)))
+        self.assertIsInstance(self.station.failures.pop(), InconsistentDataError)
+
+    def test_other_compaction(self) -> None:
+        """The member catches up, and then compares its data with all members."""
+        self.answer(self.body(MemberHash(4, 1, 3)))
+        self.assertTrue(self.takes_entry())
+        Deferred.fromCoroutine(self.check.check_initially())
+        self.asked()
+
+    def test_leader_without_committed_entries(self) -> None:
+        """A read index below this member's commit index proves a difference without a hash."""
+        self.answer(b"", 500)
+        reads = self.member.requests.reads
+        reads.when_confirmed(lambda: None, self.fail)
+        reads.round_confirmed(reads.begin_round(), self.last - 1)
+        self.turn()
+        self.failureResultOf(Deferred.fromCoroutine(self.check.check_initially()), InconsistentDataError)
 
 
 class PeriodicCheckTests(ComparisonCase):

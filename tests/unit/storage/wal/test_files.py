@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
+from contextlib import chdir
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -14,6 +16,7 @@ from tests.support.selection import slow
 from tests.support.storage.walcase import SMALL, WALCase, entries, fill
 from tests.support.storage.walcontract import WALContract
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
+from twistedkv.storage.wal.base import WALMissingError
 from twistedkv.storage.wal.disk import UnsafeDisk
 from twistedkv.storage.wal.files import WAL, DamagedEndError, RecoveredLog, WALDamagedError
 
@@ -68,6 +71,23 @@ class CreationTests(WALCase):
 
 
 class SegmentTests(WALCase):
+    def test_lost_segments(self) -> None:
+        """The loss of any segment is noticed. Releasing segments and changing the working directory are no loss."""
+        wal = self.create()
+        fill(wal, 1, 40)
+        wal.save_snapshot(SnapshotMeta(20, 1))
+        self.assertGreater(wal.release(20), 0)
+        for path in self.files():
+            away = path.rename(self.mktemp())
+            self.assertRaises(WALMissingError, wal.check_files)
+            os.utime(shutil.copy(away, path), (1, 1))
+            self.assertRaises(WALMissingError, wal.check_files)
+            away.rename(path)
+        with chdir("/"):
+            wal.check_files()
+        os.truncate(self.files()[0], 100)
+        self.assertRaises(WALMissingError, wal.check_files)
+
     def test_full_segment_is_followed_by_another(self) -> None:
         """A long log has several files, and is read as a whole."""
         fill(self.create(), 1, 40)

@@ -9,20 +9,25 @@ from __future__ import annotations
 import errno
 import glob
 import os
+import sqlite3
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
 from sqlalchemy import URL
+from twisted.logger import Logger
 
-from twistedkv.files.private import sync_directory
+from twistedkv.files.private import replacing, sync_directory
 from twistedkv.storage.backend import DamagedError, UnreadableError
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
 
 _BLOCK_BYTES: Final = 64 << 10
 _KEPT: Final = ".damaged-"  # In the name of a kept file, this is followed by the time, which ends with Z.
 _MOVING: Final = "-wal-moving"  # This is appended to the name of the kept file.
+
+_log = Logger()
 
 
 class SQLiteFiles:
@@ -37,6 +42,8 @@ class SQLiteFiles:
         self._path = path
         self._lock = lock
         self._seen: os.stat_result | None = None  # The main file of the open database.
+        self._seen_wal: os.stat_result | None = None
+        self._is_lost = False  # Whether the main file was found to be deleted or replaced.
         # The size of all pages of the database, including those that are only in the -wal file.
         self._content_bytes = 0
 
@@ -58,7 +65,7 @@ class SQLiteFiles:
         self._seen = None
 
     def check_unchanged(self) -> None:
-        """Check that the open file still has its name and its length. SQLite would go on with what it has cached.
+        """Check that the open files keep their names and their length. SQLite would go on with what it has cached.
 
         Raises:
             DamagedError: another program has deleted, replaced or truncated it.
@@ -68,13 +75,39 @@ class SQLiteFiles:
         try:
             found = os.stat(self._path)
         except FileNotFoundError:
+            self._is_lost = True
             raise DamagedError(f"{self._path} was deleted while the member was using it") from None
         except OSError:  # This error says nothing about the file.
             return
         if not os.path.samestat(found, self._seen):
+            self._is_lost = True
             raise DamagedError(f"{self._path} was replaced while the member was using it")
         if found.st_size < min(self._seen.st_size, self._content_bytes):
             raise DamagedError(f"{self._path} was truncated while the member was using it")
+        wal = None
+        with suppress(OSError):
+            with suppress(FileNotFoundError):
+                wal = os.stat(f"{self._path}-wal")
+            if self._seen_wal and not (wal and os.path.samestat(wal, self._seen_wal)):
+                raise DamagedError(f"{self._path}-wal was deleted or replaced while the member was using it")
+            self._seen_wal = wal
+
+    def before_close(self, connection: sqlite3.Connection) -> None:
+        """Copy a lost database to one of the :meth:`kept` files, because the connection may have the last copy."""
+        is_lost, self._is_lost, self._seen_wal = self._is_lost, False, None
+        if not is_lost:
+            return
+        kept = Path(f"{self._path}{_KEPT}{datetime.now(UTC):%Y%m%dT%H%M%S.%fZ}")
+        unfinished = Path(f"{kept}.new")
+        try:
+            kept.parent.mkdir(mode=0o700, exist_ok=True)
+            connection.rollback()
+            with replacing(kept, unfinished), closing(sqlite3.connect(unfinished)) as copy:
+                connection.backup(copy)
+        except (OSError, sqlite3.Error) as error:
+            _log.error("cannot save the lost database as {kept}: {error}", kept=str(kept), error=error)
+        else:
+            _log.warn("saved the lost database {path} as {kept}", path=self._path, kept=str(kept))
 
     # --- while it is closed ----------------------------------------------------------------------------
 
