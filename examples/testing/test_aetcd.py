@@ -1,20 +1,22 @@
 """Uses the test server without TLS, for aetcd, a client library for etcd.
 
-Run ``pip install aetcd`` and ``pytest test_aetcd.py``. The options apply to the whole pytest session, so in a larger
-project, ``etcd_options`` belongs in ``conftest.py``.
+Run ``pip install aetcd`` and ``pytest test_aetcd.py``. This file has a server of its own, because the other examples
+need TLS. If none of your tests does, return ``{"tls": False}`` from ``etcd_options`` in ``conftest.py`` instead.
 """
 
 import asyncio
+from collections.abc import Iterator
 
 import aetcd
 import pytest
 
-from twistedkv.testing import ServerProcess
+from twistedkv.testing import ServerProcess, server
 
 
-@pytest.fixture(scope="session")
-def etcd_options() -> dict[str, object]:
-    return {"tls": False}
+@pytest.fixture
+def etcd() -> Iterator[ServerProcess]:
+    with server(tls=False) as running:
+        yield running
 
 
 def test_greeting(etcd: ServerProcess) -> None:

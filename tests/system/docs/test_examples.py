@@ -88,11 +88,13 @@ class ExampleTests(SynchronousTestCase):
         """The program prints what its comment claims, and the tests on the page and in the examples pass."""
         visits, crash, options, program = python_examples("testing.md")
         self.assertEqual(self.run_python("-c", program), announced(program))
-        outage, etcd3gw = example("testing/test_outage.py"), example("testing/test_etcd3gw.py")
-        self._pytest([visits, crash, outage.read_text(), etcd3gw.read_text()])
-        aetcd = example("testing/test_aetcd.py").read_text()
-        self.assertIn(options.removeprefix("import pytest\n"), aetcd)
-        self._pytest([aetcd])  # its options need a member, and so a session, of their own
+        examples = [
+            example("testing/test_aetcd.py"),
+            example("testing/test_etcd3gw.py"),
+            example("testing/test_outage.py"),
+        ]
+        self._pytest([*(path.read_text() for path in examples), visits, crash])
+        self._pytest([f"{options}\ndef test_plain(etcd): assert etcd.url.startswith('http://')"])
 
     def _pytest(self, modules: list[str]) -> None:
         """Run modules that have one test each in one session."""
