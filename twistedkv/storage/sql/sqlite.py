@@ -172,7 +172,7 @@ class SQLite(SeekingDialect):
 
     def reading_engine(self) -> Engine:
         if not os.path.exists(self._path):
-            raise BackendError(f"{self.display_url}: there is no such file")
+            raise BackendError(f"{self.display_url}: there is no such file{self._path_hint()}")
         url = self.url.set(database=f"file:{quote(self._path)}", query={"mode": "ro", "uri": "true"})
         return self.engine_with(lambda connection: None, url)
 
@@ -516,8 +516,14 @@ class SQLite(SeekingDialect):
             if isinstance(error, BlockingIOError):
                 raise DatabaseInUseError(f"{self.display_url}: {IN_USE}") from error
             advice = ERRNO_ADVICE.get(error.errno or 0, NOT_WRITABLE)
-            raise BackendError(f"{self.display_url}: {error.strerror}; {advice}") from error
+            raise BackendError(f"{self.display_url}: {error.strerror}; {advice}{self._path_hint()}") from error
         return lock
+
+    def _path_hint(self) -> str:
+        """The end of an error about the file. A path after three slashes looks absolute, but is not."""
+        if os.path.isabs(self.url.database or ""):
+            return ""
+        return f". The path is relative, and means {self._path}; an absolute path needs four slashes (sqlite:////)"
 
     def _check_content(self) -> None:
         """Refuse a file that cannot be written, which SQLite would open, and a file of another program."""

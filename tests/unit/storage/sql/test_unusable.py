@@ -8,6 +8,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.storage.databases import OnSQLite, sqlite_at
+from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError, Batch
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.mvcc.loading import load
@@ -76,6 +77,11 @@ class UnusableTests(OnSQLite, SynchronousTestCase):
         error = self.assertRaises(BackendError, sqlite_at(self.path / "none.db").open)
         reason = "No such file or directory; create the directory first"
         self.assertEqual(str(error), f"sqlite:///{self.path}/none.db: {reason}")
+
+    def test_three_slashes(self) -> None:
+        """If an absolute path lacks the fourth slash, the error shows the file that the URL means."""
+        error = self.assertRaises(BackendError, open_backend(f"sqlite://{self.path.absolute()}").open)
+        self.assertIn(f"{os.getcwd()}{self.path.absolute()}", str(error))
 
     def test_no_permission(self) -> None:
         """The message says which permissions the member's user needs, for a file as well as for a directory."""
