@@ -6,9 +6,11 @@ import asyncio
 import logging
 import sys
 import threading
+import time
 from asyncio.proactor_events import BaseProactorEventLoop
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
+from types import BuiltinFunctionType
 from typing import Any, Final, TypeVar, cast
 from weakref import finalize
 
@@ -86,6 +88,7 @@ class LoopReactor(AsyncioSelectorReactor):
     # Do not register with twisted.python.threadable, because the process may have another main reactor.
     _registerAsIOThread = False
     seconds = staticmethod(steady_seconds)
+    _thread_timer: threading.Timer | None = None
 
     def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
         loop = loop or asyncio.get_running_loop()
@@ -100,7 +103,27 @@ class LoopReactor(AsyncioSelectorReactor):
         # The inherited method replaces the loop's timer for each request, even if it is set for an earlier call.
         if 0 < (self.timeout() or 0) < delay:
             return super(AsyncioSelectorReactor, self).callLater(delay, callable, *args, **kwargs)
+        if self._may_be_frozen():
+            self._scheduledAt = None  # This time is of the loop's clock. Without it, _reschedule() is always called.
         return super().callLater(delay, callable, *args, **kwargs)
+
+    def _may_be_frozen(self) -> bool:
+        """Whether a test has replaced the loop's clock, as freezegun does. The loop's timers may then never fire."""
+        return not isinstance(time.monotonic, BuiltinFunctionType) and self._asyncioEventloop.time is not steady_seconds
+
+    def _reschedule(self) -> None:
+        super()._reschedule()
+        if self._thread_timer is not None:
+            self._thread_timer.cancel()
+            self._thread_timer = None
+        if self._may_be_frozen() and self.running and (delay_s := self.timeout()) is not None:
+            self._thread_timer = threading.Timer(min(delay_s, threading.TIMEOUT_MAX), self._wake)
+            self._thread_timer.daemon = True
+            self._thread_timer.start()
+
+    def _wake(self) -> None:
+        with suppress(RuntimeError):  # The event loop was closed.
+            self._asyncioEventloop.call_soon_threadsafe(self._onTimer)
 
     def crash(self) -> None:
         super(AsyncioSelectorReactor, self).crash()  # The inherited method would stop the loop.
@@ -111,6 +134,8 @@ class LoopReactor(AsyncioSelectorReactor):
             self.fireSystemEvent("shutdown")
             self.removeReader(self.waker)
             self.waker.connectionLost(None)
+            if self._thread_timer is not None:
+                self._thread_timer.cancel()
 
 
 class ChannelPerLoop:

@@ -16,7 +16,6 @@ from datetime import timedelta
 from functools import partial
 from importlib import import_module
 from math import inf
-from time import monotonic
 from typing import Any, ClassVar, Final, Generic, TypeVar, cast
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
@@ -26,6 +25,7 @@ from twisted.python.failure import Failure
 from twistedkv.client.asyncioreactor import LoopReactor
 from twistedkv.client.awaitable import AwaitableDeferred, Iteration, running_loop
 from twistedkv.client.greenlets import gevent, has_hub, held_lock, held_native_lock, threads_are_greenlets, unpatched
+from twistedkv.client.transport.clock import steady_seconds
 from twistedkv.scheduling.cleanup import FINISH_TIMEOUT_S, CleanupQueue
 from twistedkv.scheduling.deferreds import all_of
 from twistedkv.scheduling.durations import in_seconds
@@ -60,9 +60,9 @@ class _Call(Generic[T]):
 
     def wait(self, timeout_s: float = inf) -> bool:
         """Wait in the caller's thread, and return whether the result has arrived."""
-        until_s = monotonic() + timeout_s
-        while not self._unfinished.acquire(timeout=min(max(0.0, until_s - monotonic()), _LONGEST_WAIT_S)):
-            if monotonic() >= until_s:
+        until_s = steady_seconds() + timeout_s
+        while not self._unfinished.acquire(timeout=min(max(0.0, until_s - steady_seconds()), _LONGEST_WAIT_S)):
+            if steady_seconds() >= until_s:
                 return False
         return True
 
@@ -199,6 +199,7 @@ class LoopThread:
         self._selector: Any = selectors.DefaultSelector()
         self._selector.select = partial(self._select, self._selector.select)  # type: ignore[method-assign]
         self._loop = asyncio.SelectorEventLoop(self._selector)
+        self._loop.time = steady_seconds  # type: ignore[method-assign]  # A test may freeze time.monotonic().
         self.reactor = LoopReactor(self._loop)
 
     def _select(self, select: Callable[[float | None], T], timeout_s: float | None) -> T:
