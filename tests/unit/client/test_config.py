@@ -23,7 +23,7 @@ class FindingTests(MemoryClusterCase):
         self.file = Path(self.mktemp()).absolute() / "twistedkv" / "profiles.json"
         self.file.parent.mkdir(parents=True)
         self.set_variables({})
-        self.patch(target, "certificates_for", lambda port: None)
+        self.patch(target, "certificates_for", lambda port, host="": None)
 
     def set_variables(self, variables: dict[str, str]) -> None:
         self.patch(os, "environ", {"XDG_CONFIG_HOME": str(self.file.parent.parent), **variables})

@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import json
 import os
+import sys
+from array import array
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from ipaddress import ip_address
 from itertools import islice
 from pathlib import Path
 from typing import IO, Final
@@ -26,26 +29,35 @@ _PREFIXES: Final = ("TWISTEDKV_", "ETCD_")  # The prefixes of the member's envir
 Found = tuple[str, str, str]  # The files for --cacert, --cert and --key.
 
 
-def certificates_for(port: int) -> Found | None:
+def certificates_for(port: int, host: str = "") -> Found | None:
     """The certificates for the member of twistedkv or etcd that listens on this port, or None.
 
     They are the client certificates that a member of twistedkv has created, or those that the member itself uses.
-    Configuration files are not searched.
+    Configuration files are not searched. With a loopback ``host``, members on other addresses do not count.
     """
     if not _has_proc():
         return _recorded(port)
+    return next((files for _, files in _members(port, host)), None)
+
+
+def is_plain(port: int, host: str) -> bool:
+    """Whether a member is known to serve this port of a loopback ``host`` without TLS, and none with it."""
+    with_tls = (is_secure for is_secure, _ in _members(port, host))
+    return _has_proc() and next(with_tls, None) is False and not any(with_tls)
+
+
+def _members(port: int, host: str) -> Iterator[tuple[bool, Found | None]]:
+    """For each member that listens there: whether it uses TLS, and the certificates for its clients."""
     holders = _lock_holders()
-    for listener, pid in ((listener, pid) for listener in _listeners(port) for pid in holders):
+    for listener, pid in ((listener, pid) for listener in _listeners(port, host) for pid in holders):
         with suppress(OSError, ValueError):  # The process has ended, or belongs to another user.
             home = _PROC / str(pid)
             opened = [os.readlink(descriptor.path) for descriptor in os.scandir(home / "fd")]
             if f"socket:[{listener}]" in opened:
                 named = _option_values(home, _CERTIFICATES)
                 listened, advertised = _option_values(home, _URLS)
-                if not uses_tls(port, listened, "" if any(named) else advertised):
-                    return None
-                return _first_readable(_candidates(home, opened, named))
-    return None
+                is_secure = uses_tls(port, listened, "" if any(named) else advertised, host)
+                yield is_secure, _first_readable(_candidates(home, opened, named)) if is_secure else None
 
 
 @contextmanager
@@ -139,7 +151,7 @@ def _lock_holders() -> list[int]:
     return list(dict.fromkeys(int(row[4]) for row in fields if "FLOCK" in row and row[4].isdigit()))
 
 
-def _listeners(port: int) -> Iterator[str]:
+def _listeners(port: int, host: str) -> Iterator[str]:
     """The inodes of the sockets that listen on ``port``, without those in containers, which have ports of their own."""
     for name in ("tcp", "tcp6"):
         # The listeners come first. Read by lines, because the rest makes the kernel scan all its connections.
@@ -148,19 +160,36 @@ def _listeners(port: int) -> Iterator[str]:
             for line in map(bytes.decode, islice(file, 1, None)):
                 fields = line.split()
                 if fields[3] == _LISTENS and int(fields[1].rpartition(":")[2], 16) == port:
-                    yield fields[9]
+                    words = array("I", bytes.fromhex(fields[1].partition(":")[0]))
+                    if sys.byteorder == "little":
+                        words.byteswap()
+                    if _may_serve(words.tobytes(), host):
+                        yield fields[9]
 
 
-def uses_tls(port: int, listened: str, advertised: str) -> bool:
+def _may_serve(listened: str | bytes, host: str) -> bool:
+    """Whether a listener on this address may get the connections to a loopback ``host``, or to any host for ""."""
+    try:
+        address = ip_address(listened)
+    except ValueError:  # A name may stand for any address.
+        return True
+    address = getattr(address, "ipv4_mapped", None) or address
+    reached = ("127.0.0.1", "::1") if host == "localhost" else (host,)
+    return not host or address.is_unspecified or str(address) in reached
+
+
+def uses_tls(port: int, listened: str, advertised: str, host: str = "") -> bool:
     """Whether a member uses TLS on this port. Its certificates may be for other ports, or for its peers.
 
     Args:
         listened: the URLs that it listens on; "" if they are not set.
         advertised: the URLs whose scheme it uses in that case.
+        host: the loopback host to which the client connects; "" for any host.
     """
     urls = [url.strip().rstrip("/") for url in (listened or advertised).split(",")]
     if listened:
         urls = [url for url in urls if url.endswith(f":{port}")]
+        urls = [url for url in urls if _may_serve(url.partition("://")[2].rpartition(":")[0].strip("[]"), host)]
     return not any(url.startswith("http://") for url in urls) or any(url.startswith("https://") for url in urls)
 
 

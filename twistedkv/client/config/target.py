@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Final, Self
 
-from twistedkv.client.config.certificates import certificates_for
+from twistedkv.client.config.certificates import certificates_for, is_plain
 from twistedkv.client.config.options import PREFIXES, ConnectionOptions, SetupError
 from twistedkv.client.config.profiles import LOCAL, Profile, ask_password_command, load_profiles, members_file
 from twistedkv.client.methods import API_VERSION
@@ -147,7 +147,11 @@ def use_own_certificates(options: ConnectionOptions) -> None:
         return  # The error is reported when the endpoint is used.
     if all(endpoint.host in LOOPBACK_HOSTS and endpoint.secure for endpoint in endpoints):
         # Some of the members may be down.
-        found = next(filter(None, (certificates_for(server.port) for server in endpoints)), None)
+        found = next(filter(None, (certificates_for(server.port, server.host) for server in endpoints)), None)
+        if found is None:  # A proxy may forward the port to a member on another address.
+            found = next(filter(None, (certificates_for(server.port) for server in endpoints)), None)
+            if found is not None and all(is_plain(server.port, server.host) for server in endpoints):
+                return
         if found is not None:
             options.endpoints = texts
             options.cacert, options.cert, options.key = found
