@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import wraps
 from typing import Any, Final
 
@@ -41,7 +42,9 @@ ignored_timeout_option: Final = click.option(
     expose_value=False,
     help="Ignored; the command fails immediately if a file is in use.",
 )
-ignored_arguments: Final = click.argument("arguments", nargs=-1, metavar="", expose_value=False)
+ignored_arguments: Final = click.argument(
+    "arguments", nargs=-1, metavar="", expose_value=False, callback=lambda _, __, words: warn_of_ignored(words or ())
+)
 """For a command that accepts any arguments and ignores them, as some of etcdctl's do."""
 
 # Arguments with these metavars are paths. An SQLite URL contains a path, too.
@@ -84,6 +87,20 @@ def exact_arguments(
         return checked
 
     return decorate
+
+
+def warn_of_ignored(words: Sequence[str], after: str = "") -> None:
+    """Warn of extra arguments, which etcdctl ignores, too. They are not shown, because they may be part of a secret.
+
+    Args:
+        after: the name of the last argument that is used, if there is one.
+    """
+    if words and not click.get_current_context().resilient_parsing:  # Otherwise the shell is completing a word.
+        from twistedkv.plurals import counted  # seldom needed
+
+        advice = f" after {after}; put quotes around text with spaces" if after else "; this command takes only options"
+        with suppress(OSError):
+            click.echo(f"Warning: ignoring {counted(len(words), 'argument')}{advice}", err=True)
 
 
 def parse_hex_id(text: str) -> int:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from twistedkv.cli.admin.clustercerts import invite_user
-from twistedkv.cli.arguments import exact_arguments, from_key_option, prefix_option
+from twistedkv.cli.arguments import exact_arguments, from_key_option, prefix_option, warn_of_ignored
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.kv.prefixes import warn_of_later_keys
@@ -339,10 +339,12 @@ def _permission_range(keys: Sequence[str], prefix: bool, from_key: bool) -> tupl
         raise CommandError("--from-key and --prefix flags are mutually exclusive", ExitStatus.BAD_ARGUMENTS)
     key = keys[0].encode()
     if not key:  # Empty keys are invalid, so permissions for all keys start at the first valid key.
+        warn_of_ignored(keys[1:], "an empty KEY")
         return b"\0", FROM_KEY if prefix or from_key else b""
     if len(keys) == 1:
         return key, prefix_end(key) if prefix else FROM_KEY if from_key else b""
     for name, given in (("--prefix", prefix), ("--from-key", from_key)):
         if given:
             raise CommandError(f"unexpected endkey argument with {name} flag", ExitStatus.BAD_ARGUMENTS)
+    warn_of_ignored(keys[2:], "END")
     return key, keys[1].encode()

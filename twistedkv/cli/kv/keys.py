@@ -19,6 +19,7 @@ from twistedkv.cli.arguments import (
     prefix_option,
     prev_kv_option,
     revision_option,
+    warn_of_ignored,
 )
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.completion import complete_key
@@ -231,6 +232,7 @@ def put_request(
         if len(arguments) > 1:
             raise CommandError("put command needs only 1 argument when 'ignore-value' is set", ExitStatus.BAD_ARGUMENTS)
     elif len(arguments) > 1:
+        warn_of_ignored(arguments[2:], "VALUE")
         value = os.fsencode(arguments[1])
     elif not (value := sys.stdin.buffer.read()):
         raise CommandError(usage, ExitStatus.BAD_ARGUMENTS)
@@ -316,6 +318,7 @@ def _key_range(arguments: Sequence[str], prefix: bool, from_key: bool) -> tuple[
         if prefix or from_key:
             text = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set"
             raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
+        warn_of_ignored(arguments[2:], "RANGE_END")
         return key, os.fsencode(arguments[1])
     if prefix:
         return prefix_range(key)
