@@ -253,6 +253,19 @@ def complete_variable(name: str) -> str:
     return f"_{name}_COMPLETE".upper()
 
 
+def prepare_long_run(*modules: str, draws: bool = False) -> None:
+    """Import all that the command may need, so that it survives an upgrade.
+
+    Args:
+        modules: those that a dependency imports late.
+        draws: whether the command shows a progress bar or a live table.
+    """
+    from twistedkv.lateimports import import_ahead
+
+    for_completion = ("twistedkv.cli.keyspace.listing", "twistedkv.cli.keyspace.scan")
+    import_ahead(*modules, without=for_completion if draws else (*for_completion, "rich"))
+
+
 def current_settings() -> GlobalSettings:
     """The global options of the current command line."""
     return click.get_current_context().find_object(GlobalSettings) or GlobalSettings()

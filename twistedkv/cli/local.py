@@ -11,7 +11,7 @@ import click
 
 import twistedkv
 from twistedkv.cli.arguments import ignored_arguments
-from twistedkv.cli.command import PROGRAM_NAMES, Command
+from twistedkv.cli.command import PROGRAM_NAMES, Command, prepare_long_run
 from twistedkv.cli.options import GLOBAL_OPTIONS, UserPath
 
 API_VERSION = "3.7"  # etcdctl reports this version.
@@ -98,6 +98,7 @@ def cluster(directory: Path, port: int | None) -> None:
     from twistedkv.app.pki.files.directory import CertificateFileError
     from twistedkv.cli.localcluster import LocalCluster, LocalClusterError
 
+    prepare_long_run()
     try:
         LocalCluster(directory, port, click.echo).run()
     except (LocalClusterError, CertificateFileError, OSError) as error:

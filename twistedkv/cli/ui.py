@@ -13,7 +13,7 @@ import click
 from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 
-from twistedkv.cli.command import Command, current_settings
+from twistedkv.cli.command import Command, current_settings, prepare_long_run
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.session import connected
@@ -53,6 +53,7 @@ async def ui(channel: Channel, port: int, no_open: bool, read_only: bool) -> Non
     from twistedkv.console.server import ConsoleServer
     from twistedkv.console.sessions import ConsoleSession
 
+    prepare_long_run()
     await _check_connection(channel)
 
     def log_failure(error: BaseException, path: str) -> None:

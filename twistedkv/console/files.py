@@ -33,7 +33,7 @@ class StaticFile(NamedTuple):
 
 def find_file(name: str) -> StaticFile | None:
     """The file ``name`` below ``static/``; None if there is none."""
-    return _own_files().get(name)
+    return _OWN_FILES.get(name)
 
 
 def read_files(folder: Traversable, prefix: str = "") -> dict[str, StaticFile]:
@@ -45,12 +45,6 @@ def read_files(folder: Traversable, prefix: str = "") -> dict[str, StaticFile]:
         elif kind := _TYPES.get(path.name.rpartition(".")[2]):
             found[prefix + path.name] = _prepare(path.read_bytes(), kind)
     return found
-
-
-@cache
-def _own_files() -> dict[str, StaticFile]:
-    """The console's own files. All are read at once, because an upgrade may replace them while this process runs."""
-    return read_files(files("twistedkv.console") / "static")
 
 
 def _prepare(body: bytes, kind: bytes) -> StaticFile:
@@ -85,3 +79,7 @@ def security_fields() -> tuple[tuple[bytes, bytes], ...]:
         (b"Cross-Origin-Opener-Policy", b"same-origin"),
         (b"Cross-Origin-Resource-Policy", b"same-origin"),
     )
+
+
+# The files are read with this module, because an upgrade may replace them while the process runs.
+_OWN_FILES: Final = read_files(files("twistedkv.console") / "static")

@@ -50,7 +50,7 @@ _FORMER_EXPORTS = {
 
 class ImportTests(SynchronousTestCase):
     def test_start_imports_no_more_than_it_needs(self) -> None:
-        """A member on SQLite starts without the modules that only some members or some requests need."""
+        """An embedded member on SQLite starts without the modules that only some members or some requests need."""
         done = subprocess.run(
             [sys.executable, "-c", _START],
             env={**os.environ, "PYTHONPATH": str(ROOT)},

@@ -14,7 +14,7 @@ from tests import ROOT
 # The modules and folders of a package that are not listed are above those that are, and may import each other.
 # So may those that are joined by "+".
 ORDER = {
-    "twistedkv": "errors commanderrors plurals files scheduling gocompat pb config raft storage "
+    "twistedkv": "errors commanderrors plurals lateimports files scheduling gocompat pb config raft storage "
     "plugins state protocols client keyspace agent server quotas admin api console app setup cli embed testing",
     "twistedkv.storage": "optional backend checksums keyring columns interfaces urls paging previous lookups mvcc wal "
     "sql mysql postgresql",

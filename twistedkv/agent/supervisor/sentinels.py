@@ -65,6 +65,7 @@ class SentinelProcesses:
         self._unanswered = 0
         with suppress(OSError):
             if has_group or abandoned_s is not None:
+                # After an upgrade, this runs the new file, so its path and its arguments must not change.
                 stop = [sys.executable, "-I", "-S", processtree.__file__, str(abandoned_s or 0)]
                 self._guard = _start_shell("program-guard", _GUARD, stop, start_new_session=True)
             calls_off = self._guard.stdin if self._guard and abandoned_s is None else subprocess.DEVNULL

@@ -237,9 +237,12 @@ def _response_to_other_method(method: str, methods: Mapping[str, object]) -> Com
     return ProblemError(ProblemKind.METHOD_NOT_ALLOWED, f"This path takes only {names}.{advice}", [allow]).response()
 
 
+_OPENAPI: Final = files(__package__).joinpath("openapi.json").read_bytes()  # An upgrade may replace the file later.
+
+
 @cache
 def _description() -> CompleteResponse:
-    description = orjson.loads(files(__package__).joinpath("openapi.json").read_bytes())
+    description = orjson.loads(_OPENAPI)
     description["info"]["version"] = __version__
     return CompleteResponse(
         200, JSON, orjson.dumps(description, option=orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE)

@@ -9,8 +9,9 @@ from __future__ import annotations
 import faulthandler
 import os
 import sys
+from collections.abc import Awaitable
 from contextlib import ExitStack
-from functools import partial
+from functools import cache, partial
 from typing import Any, Final, cast
 
 from twisted.application.service import IService, MultiService, Service
@@ -21,6 +22,7 @@ from twisted.python.components import Componentized
 from twistedkv.app.data.urls import recorded_storage
 from twistedkv.app.process.busypoll import BusyPoller
 from twistedkv.app.process.garbage import GarbagePolicy
+from twistedkv.app.process.imports import import_for_member
 from twistedkv.app.process.logging import ProcessLog
 from twistedkv.app.process.reservations import reduce_reservations
 from twistedkv.app.process.startup import (
@@ -34,7 +36,7 @@ from twistedkv.app.process.startup import (
 from twistedkv.app.process.systemd import ServiceManager
 from twistedkv.app.process.turns import TurnMonitor
 from twistedkv.app.service import MemberService, assemble_member, explain, use_monotonic_time
-from twistedkv.client.config.certificates import recording
+from twistedkv.client.config.certificates import recording, uses_tls
 from twistedkv.config.options import Config
 from twistedkv.errors import RemovedError
 from twistedkv.scheduling.reactor import Reactor
@@ -164,7 +166,9 @@ class _CertificateRecords(Service):
         super().startService()
         config = self._config
         named = (config.cert_file, config.key_file, config.trusted_ca_file)
-        for port in {url.port for url in config.listen_client_urls if url.secure and url.port}:
+        listened = ",".join(map(str, config.listen_client_urls))
+        ports = {url.port for url in config.listen_client_urls if url.secure and url.port}
+        for port in (port for port in ports if uses_tls(port, listened, "", "localhost")):
             self._records.enter_context(recording(port, named, config.own_certificates_directory.absolute()))
 
     def stopService(self) -> None:
@@ -186,7 +190,12 @@ def make_service(config: Config, reactor: object, log: ProcessLog | None = None,
     if daemon:
         startup.daemonise()
     garbage, turns = GarbagePolicy(cast(Reactor, reactor)), TurnMonitor(reactor)
-    assemble = partial(assemble_member, while_loading=garbage.while_loading, process_metrics=turns)
+    import_once = cache(partial(import_for_member, config))  # A repair assembles again, perhaps after an upgrade.
+
+    def assemble(*arguments: Any) -> Awaitable[None]:
+        import_once()
+        return assemble_member(*arguments, while_loading=garbage.while_loading, process_metrics=turns)
+
     member = MemberService(config, reactor, assemble)
     process = MemberProcess(member, cast(Reactor, reactor), startup, log)
     _Tuning(member, garbage, turns, BusyPoller(reactor, config.busy_poll_s)).setServiceParent(process)

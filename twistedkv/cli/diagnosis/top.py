@@ -17,7 +17,7 @@ from twisted.internet.task import LoopingCall, deferLater
 from twisted.python.failure import Failure
 
 from twistedkv.cli.arguments import separator_option
-from twistedkv.cli.command import Command, current_settings
+from twistedkv.cli.command import Command, current_settings, prepare_long_run
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.listing import split_key
 from twistedkv.cli.options import Duration
@@ -113,6 +113,7 @@ async def top(
       tkv top /registry/ --depth=1 --interval=5s
       tkv top --users
     """
+    prepare_long_run(draws=True)
     if users:
         if prefix:
             raise CommandError("--users takes no prefix", ExitStatus.BAD_ARGUMENTS, "`tkv quota list` shows prefixes")

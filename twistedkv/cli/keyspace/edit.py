@@ -15,7 +15,7 @@ from pathlib import Path
 import click
 from twisted.internet.threads import deferToThreadPool
 
-from twistedkv.cli.command import Command
+from twistedkv.cli.command import Command, prepare_long_run
 from twistedkv.cli.failures import CommandError, as_command_error
 from twistedkv.cli.keyspace.diff import value_changes
 from twistedkv.cli.session import run_connected
@@ -42,6 +42,7 @@ def edit(key: str, as_json: bool) -> None:
       tkv edit /config/theme
       EDITOR=nano tkv edit /config/service --json
     """
+    prepare_long_run()
     run_connected(lambda channel: _EditSession(channel, os.fsencode(key), as_json).run())
 
 

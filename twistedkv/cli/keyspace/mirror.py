@@ -12,7 +12,7 @@ import click
 from twisted.internet.task import deferLater
 
 from twistedkv.cli.arguments import exact_arguments
-from twistedkv.cli.command import Command, current_settings
+from twistedkv.cli.command import Command, current_settings, prepare_long_run
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_later_keys
@@ -92,6 +92,7 @@ def make_mirror(
             await copy.unary(methods.STATUS, pb.StatusRequest())  # Fail immediately if the address is wrong.
             await _PrefixCopier(source, copy, os.fsencode(prefix), os.fsencode(new_prefix), max_txn_ops).run(revision)
 
+    prepare_long_run(draws=True)
     run_connected(work)
 
 

@@ -12,7 +12,7 @@ import click
 from twisted.internet.defer import CancelledError, Deferred
 
 from twistedkv.agent.supervisor import KILL_AFTER_S, Program, SignalForwarder
-from twistedkv.cli.command import Command
+from twistedkv.cli.command import Command, prepare_long_run
 from twistedkv.cli.failures import CommandError, ExitStatus, SignalError
 from twistedkv.cli.options import WholeSeconds
 from twistedkv.cli.output import show_response
@@ -80,6 +80,7 @@ def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bo
                 raise CommandError("session expired")
             return ExitStatus.OK
 
+    prepare_long_run()
     click.get_current_context().exit(run_connected(hold))
 
 
@@ -113,6 +114,7 @@ def elect(arguments: tuple[str, ...], listen: bool) -> None:
                 raise CommandError("elect: session expired")
             await election.resign()
 
+    prepare_long_run()
     run_connected(lambda channel: _observe(channel, name) if listen else lead(channel))
 
 

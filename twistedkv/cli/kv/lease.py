@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from twistedkv.cli.arguments import exact_arguments, ignored_arguments
-from twistedkv.cli.command import Group, current_settings
+from twistedkv.cli.command import Group, current_settings, prepare_long_run
 from twistedkv.cli.failures import ExitStatus, as_command_error
 from twistedkv.cli.output import Fields, Line, header_fields, id_value, json_fields, show, show_confirmation
 from twistedkv.cli.session import ask, run_connected
@@ -111,6 +111,8 @@ def keep_alive(text: str, once: bool) -> None:
             if once:
                 return
 
+    if not once:
+        prepare_long_run()
     with as_command_error(KVError, status=_REFUSED):
         run_connected(renew)
 

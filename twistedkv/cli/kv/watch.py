@@ -16,7 +16,7 @@ from zope.interface import implementer
 
 from twistedkv.agent.supervisor import KILL_AFTER_S, Program, reaping_orphans
 from twistedkv.cli.arguments import prefix_option, prev_kv_option
-from twistedkv.cli.command import Command, arguments_after_dashes, current_settings
+from twistedkv.cli.command import Command, arguments_after_dashes, current_settings, prepare_long_run
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.failures import CommandError, ExitStatus, hint
 from twistedkv.cli.output import Fields, Line, UnquotedText, header_fields, pair_fields, pair_lines, quoted, show
@@ -91,6 +91,7 @@ def _run_reaping(work: Callable[[Channel], Awaitable[T]]) -> T:
         with reaping_orphans(channel.reactor):
             return await work(channel)
 
+    prepare_long_run()
     return run_connected(reap_and_work)
 
 

@@ -12,7 +12,7 @@ from click.core import ParameterSource
 from twistedkv.agent.registration import keep_registered
 from twistedkv.agent.servicefile import ServiceFile, instance_with_port
 from twistedkv.agent.supervisor import find_program
-from twistedkv.cli.command import Command, arguments_after_dashes
+from twistedkv.cli.command import Command, arguments_after_dashes, prepare_long_run
 from twistedkv.cli.failures import ExitStatus, as_command_error
 from twistedkv.cli.options import ANY_PATH, Duration
 from twistedkv.cli.services.log import log_to_terminal
@@ -130,6 +130,7 @@ def register(words: Sequence[str], file: str | None, signals_group: bool, **opti
             channel.reactor, registrations, source, program, drain_s, stop_timeout_s, signals_group
         )
 
+    prepare_long_run()
     raise click.exceptions.Exit(run_connected(work))
 
 

@@ -14,7 +14,7 @@ from twistedkv.agent.supervisor import find_program
 from twistedkv.agent.templates import Template
 from twistedkv.agent.templates.output import OutputFile
 from twistedkv.agent.templates.renderer import follow_until_stopped, render_once
-from twistedkv.cli.command import Command
+from twistedkv.cli.command import Command, prepare_long_run
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.options import UserPath
 from twistedkv.cli.services.log import log_to_terminal
@@ -117,6 +117,7 @@ async def render_command(
         path=path, reactor=channel.reactor, check=check, reload=program, timeout_s=times["timeout_s"], mode=mode
     )
     if watch:
+        prepare_long_run("jinja2.debug")
         await follow_until_stopped(channel, Template(template), file, times["settle_s"])
     else:
         await file.write(await render_once(channel, Template(template)))

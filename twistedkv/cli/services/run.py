@@ -13,7 +13,7 @@ import click
 from twistedkv.agent.environment import ProgramEnvironment, exec_program, supervise
 from twistedkv.agent.supervisor import find_program, run_program
 from twistedkv.agent.supervisor.restarts import SPREAD_PAUSES, RestartLock, RestartTiming, group_of
-from twistedkv.cli.command import Command
+from twistedkv.cli.command import Command, prepare_long_run
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.services.log import log_to_terminal
 from twistedkv.cli.services.options import (
@@ -134,6 +134,7 @@ def run(
             action = on_change if isinstance(on_change, signal.Signals) else restart_lock
             return await supervise(source(channel), program, action, settle_s, timing, signals_group)
 
+        prepare_long_run()
         raise click.exceptions.Exit(run_connected(work))
     # As PID 1, the program would have to reap orphans, and would ignore signals that it does not handle.
     if os.getpid() == 1:
@@ -142,6 +143,7 @@ def run(
             variables = await source(kv).first()
             return await run_program(kv.reactor, program, variables, times["stop_timeout_s"], signals_group)
 
+        prepare_long_run()
         raise click.exceptions.Exit(run_connected(run_as_init))
     variables = run_connected(lambda kv: source(kv).first())
     exec_program(path, program, variables)

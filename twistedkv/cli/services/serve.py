@@ -27,7 +27,7 @@ from twistedkv.agent.messages import say
 from twistedkv.agent.nodes import DEFAULT_DATACENTER, Node, default_node
 from twistedkv.agent.supervisor import SignalForwarder, run_until
 from twistedkv.agent.supervisor.readiness import notify_ready
-from twistedkv.cli.command import Command
+from twistedkv.cli.command import Command, prepare_long_run
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.services.listing import reading_instances
@@ -203,6 +203,7 @@ async def serve(
     On loopback, a browser must use localhost or an IP address, or it gets 421. This prevents other websites from
     reading the services through DNS rebinding. A reverse proxy for browsers must also send such a Host header.
     """
+    prepare_long_run()
     # twisted.names is slow to import.
     from twistedkv.agent.dns.service import DNSService
 

@@ -1,0 +1,27 @@
+"""Chooses the modules that a member's process imports at its start; see :mod:`twistedkv.lateimports`."""
+
+from __future__ import annotations
+
+from twistedkv.config.options import Config
+from twistedkv.lateimports import import_ahead
+
+
+def import_for_member(config: Config) -> None:
+    """Import all that a member may need. The large modules of features that are off are left out, to save memory."""
+    from twistedkv.plugins import BUILT_IN
+    from twistedkv.server.backup.s3 import SCHEME
+
+    uses_s3 = config.backup_dir.startswith(SCHEME)
+    is_needed = {
+        "boto3 botocore": uses_s3,
+        "jwt": config.auth_token.startswith("jwt"),
+        "twistedkv.app.member.console twistedkv.console.sessions twistedkv.console.site": config.enable_ui,
+        "twistedkv.client.client": False,  # Only an embedded member offers a client.
+        "twistedkv.server.bootstrap.dns": config.discovery_srv,
+        "twistedkv.server.bootstrap.token": config.discovery_token,
+    }
+    # These modules are imported by their names, and not by statements.
+    modules = ["boto3.s3.inject"] if uses_s3 else []
+    if plugin := BUILT_IN.get(config.storage.partition(":")[0].lower()):
+        modules.append(plugin.partition(":")[0])
+    import_ahead(*modules, without=" ".join(names for names, needed in is_needed.items() if not needed).split())
