@@ -13,6 +13,7 @@ from typing import Any, Final
 from twisted.internet.task import deferLater
 
 from twistedkv.client import methods
+from twistedkv.client.kv.rangereader import exceeds_memory
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.actions.levels import PAGE_ENTRIES, key_entries
 from twistedkv.console.actions.textmatch import excerpt_of, matches, words_of
@@ -20,6 +21,7 @@ from twistedkv.console.encoding import base64_of, bytes_of
 from twistedkv.console.history.deletions import common_prefix, folder_of
 from twistedkv.console.permissions import readable_ranges
 from twistedkv.console.sessions import ConsoleSession
+from twistedkv.errors import KVError
 from twistedkv.keyspace.redaction import looks_secret
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY, prefix_end
@@ -114,7 +116,13 @@ async def _with_values(channel: Channel, pages: AsyncGenerator[Page, None]) -> A
             end = names[min(at + limit, stop) - 1] + b"\0"
             began_s = clock.seconds()
             request = pb.RangeRequest(key=start, range_end=end, limit=limit, serializable=True)
-            response = await channel.unary(methods.RANGE, request)
+            try:
+                response = await channel.unary(methods.RANGE, request)
+            except KVError as error:
+                if limit == 1 or not exceeds_memory(error):
+                    raise
+                limit = 1
+                continue
             pairs = response.kvs
             # `more` is set if keys were created in the meantime.
             start = pairs[-1].key + b"\0" if response.more else end
