@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections import deque
 from contextlib import suppress
 from datetime import timedelta
+from functools import partial
 from math import inf
 from typing import Final, NamedTuple
 
@@ -32,6 +33,7 @@ from twistedkv.pb.rpc_pb2 import NOSPACE, AlarmRequest, CompactionRequest
 from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.member import Member
 from twistedkv.storage.backend import Backend, BackendError, TimedBackend, last_of, main_of
+from twistedkv.storage.mvcc.fetching import StorageQuery
 from twistedkv.storage.paging import scan_page
 from twistedkv.storage.previous import previous_rows
 
@@ -51,6 +53,7 @@ class _Reclaimable(NamedTuple):
     position: int  # The last packed revision that was read.
     revision: int = 0  # The lowest revision whose compaction frees all of ``size_bytes``.
     size_bytes: int = 0
+    second: int = 0  # When ``revision`` was reached; 0 if that is unknown.
 
 
 class ThresholdCompaction(PeriodicTask):
@@ -70,6 +73,7 @@ class ThresholdCompaction(PeriodicTask):
         self._compacted: int | None = None  # The compact revision that the size and ``_found`` refer to.
         self._found = _Reclaimable(0)
         self._is_defragmenting = False
+        self._growth_bytes = 0.0  # What was written while the last compaction ran. The next one frees that, too.
 
     def tick(self) -> None:
         """Note the current revision."""
@@ -99,15 +103,19 @@ class ThresholdCompaction(PeriodicTask):
         if excess_bytes < 0 or (self._is_defragmenting and excess_bytes < free_bytes):
             return
         # Rows may take twice their estimated space, so only half of the excess is compacted at a time.
-        wanted_bytes, last = step_bytes + excess_bytes / 2, last_of(self._revisions[0])
+        wanted_bytes, last = step_bytes + excess_bytes / 2 + self._growth_bytes, last_of(self._revisions[0])
+        counts = self._member.state.applier.executor.counts
+        put_bytes = counts.put_bytes
         while self._found.size_bytes < wanted_bytes and self._found.position < last:
-            self._found = await self._database.run_after_flush(_read_on, self._found, last, wanted_bytes)
+            read = partial(_read_on, self._found, last, wanted_bytes)
+            self._found = await self._database.ask(StorageQuery(read, main_of(last)))
         least_bytes = min(step_bytes, max(free_bytes, self._limit_bytes * _MIN_ROOM))
         if self._found.size_bytes < least_bytes or self._compacted != self._store.compacted:
             return
         with suppress(CompactedError):  # Another member was faster.
-            await self._compact(self._found.revision, used_bytes)
+            await self._compact(self._found.revision, self._found.second, used_bytes)
         await self._measure_after_compaction()
+        self._growth_bytes = min(counts.put_bytes - put_bytes, self._threshold_bytes / 4)
 
     async def _measure_after_compaction(self) -> None:
         """Wait until the last compaction has freed its space, so that no history is deleted for that space again."""
@@ -119,8 +127,7 @@ class ThresholdCompaction(PeriodicTask):
         if compacted > 0 and not self._database.is_remote and self._quota.estimated_bytes >= self._threshold_bytes:
             self._is_defragmenting = True
 
-    async def _compact(self, revision: int, used_bytes: int) -> None:
-        second = await self._database.run(_second_of, revision)
+    async def _compact(self, revision: int, second: int, used_bytes: int) -> None:
         request = InternalRaftRequest(compaction=CompactionRequest(revision=revision))
         await self._member.requests.proposer.propose_request(request)
         metrics, now_s = self._member.host.metrics, self._member.state.wall_s()
@@ -155,10 +162,11 @@ class ThresholdCompaction(PeriodicTask):
             _log.info("cleared this member's NOSPACE alarm, because its database has room again")
 
 
-def _read_on(backend: Backend, found: _Reclaimable, last: int, wanted_bytes: float) -> _Reclaimable:
+def _read_on(found: _Reclaimable, last: int, wanted_bytes: float, backend: Backend) -> _Reclaimable:
     """Add the next page of rows up to ``last`` (packed), but no more than are needed for ``wanted_bytes``. Blocks."""
-    position, revision, size_bytes = found
+    position, revision, size_bytes, second = found
     rows, has_more = scan_page(backend, position + 1, last, _PAGE_ROWS)
+    position = rows[-1].revision if has_more else last
     replaced = previous_rows(backend, [row for row in rows if row.version != 1])
     for row in rows:
         if row.revision in replaced:
@@ -166,9 +174,8 @@ def _read_on(backend: Backend, found: _Reclaimable, last: int, wanted_bytes: flo
             size_bytes += deleted_rows * (_ROW_BYTES + 2 * len(row.key)) + replaced[row.revision].value_bytes
             revision = main_of(row.revision)
             if size_bytes >= wanted_bytes:
-                return _Reclaimable(row.revision, revision, size_bytes)
-    return _Reclaimable(rows[-1].revision if has_more else last, revision, size_bytes)
-
-
-def _second_of(backend: Backend, revision: int) -> int:
-    return backend.times([revision])[0] if isinstance(backend, TimedBackend) else 0
+                position = row.revision
+                break
+    if revision != found.revision and isinstance(backend, TimedBackend):
+        (second,) = backend.times([revision])
+    return _Reclaimable(position, revision, size_bytes, second)

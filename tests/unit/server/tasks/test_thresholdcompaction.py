@@ -89,6 +89,17 @@ class ThresholdTests(WiredCase):
         self.run_for(10)
         self.assertEqual(self.store.compacted, 8)
 
+    def test_slow_compaction_makes_the_next_one_larger(self):
+        """It also frees the 12 % that were written meanwhile."""
+        self.begin(QUOTA)
+        self.member.state.sweeper.hold()
+        self.write(81, key=b"k")
+        self.until(lambda: self.store.compacted == 8)
+        self.write(12, key=b"k")
+        self.member.state.sweeper.release()
+        self.run_for(10)
+        self.assertEqual(self.store.compacted, 8 + 9 + 12)
+
     def test_burst(self):
         """The last seconds stay even if writes stop. Then the member clears its own alarm, and no other."""
         self.begin(QUOTA)
@@ -130,14 +141,14 @@ class ThresholdTests(WiredCase):
 
     @slow
     def test_history_between_live_rows_of_sqlite(self):
-        """Deleting every second row frees no page."""
+        """Deleting every second row frees no page. The live keys grow to about 60 % of the quota."""
         backend = open_backend(f"sqlite:///{Path(self.mktemp()).absolute()}")
         backend.open()
         self.addCleanup(backend.close)
         self.begin(4 * QUOTA, backend=backend)
-        for number in range(60):
+        for number in range(48):
             keys = [key for each in range(100) for key in (b"k", b"%d %d" % (number, each))]
             self.done(*(self.own.put(key, bytes(350)) for key in keys))
             self.run_for(1.5)
             self.assertLess(self.quota.estimated_bytes, 3.6 * QUOTA)
-        self.assertGreater(self.store.revision - self.store.compacted, 1000)
+        self.assertGreater(self.store.revision - self.store.compacted, 2000)
