@@ -23,7 +23,7 @@ from twisted.python.failure import Failure
 from twisted.python.runtime import seconds as wall_clock
 
 from twistedkv.app.data.directory import DataDirectoryError
-from twistedkv.app.data.urls import record_storage, recorded_storage
+from twistedkv.app.data.urls import keeps_data, record_storage, recorded_storage
 from twistedkv.app.freeports import real_ports
 from twistedkv.app.hints import explain_port
 from twistedkv.app.member.directory import DataDirectoryService
@@ -74,6 +74,7 @@ _EXPECTED = (
 
 _RETRY_S: Final = 1.0  # The time between attempts to start while the database or the disk is not available.
 _READY_TIMEOUT_S: Final = 5.0  # How long a call from this process waits for the start.
+_RESET_S: Final = 5.0  # A stop this soon after the deletion of the data means that it was intended, as in a test.
 
 _log = Logger()
 
@@ -229,7 +230,12 @@ class MemberService(OrderedMultiService):
                 self._fail("the member could not start: {reason}", error)
 
     async def _start(self) -> None:
-        self._repair.check_wal()
+        try:
+            self._repair.check_wal()
+        except WALMissingError:
+            _log.error("the write-ahead log is lost too; ending in {s:g} s", s=_RESET_S)
+            await deferLater(self._reactor, _RESET_S)
+            raise
         config = replace(self.config, import_etcd="") if self._repair.was_running else self.config
         self.add("data-directory", DataDirectoryService(config, self._reactor))
         await self.start_children()
@@ -296,7 +302,7 @@ class MemberService(OrderedMultiService):
             _log.critical(message, reason=explain(error))
         else:
             _log.failure(message, failure=Failure(error), reason=explain(error))
-        if isinstance(error, WALMissingError):
+        if isinstance(error, WALMissingError) and keeps_data(self.config.storage):
             _prevent_bootstrap(self.config)
         self._phase, self._failure = _Phase.FAILED, error
         # Closing is deferred, because the start may have called this, and cannot be cancelled while it runs.

@@ -47,8 +47,9 @@ class WALMissingError(WALError):
     def __init__(self, what: object) -> None:
         super().__init__(
             f"the write-ahead log {what} was deleted, replaced or truncated while the member was using it. If it was "
-            "moved, move it back. Otherwise replace this member or, if no other member has the data, move the rest of "
-            "the log away and start once with --force-new-cluster to continue from the database, or restore a backup"
+            "moved, move it back; if the data directory has reappeared, move that one away first. "
+            "Otherwise replace this member or, if no other member has the data, move the rest of the log away and "
+            "start once with --force-new-cluster to continue from the database, or restore a backup"
         )
 
 

@@ -44,6 +44,18 @@ class LostFilesTests(RepairCase):
         self.assert_recovers(machine)
 
     @slow
+    def test_deleted_and_stopped(self) -> None:
+        """A script deletes the data and then stops the member. The next start is empty."""
+        (machine,) = self.cluster(1, {}, in_memory=False)
+        shutil.rmtree(machine.config.data_dir)
+        self.until(lambda: not machine.is_running, limit_s=30)
+        self.run_for(2, step_s=0.5)
+        self.stop(machine)
+        machine.service.startService()
+        self.until(lambda: machine.leads)
+        self.assertEqual(machine.member.state.applier.store.revision, 1)
+
+    @slow
     def test_replaced_directory(self) -> None:
         """The repair does not continue with an older copy."""
         (machine,) = self.cluster(1, {}, in_memory=False)
