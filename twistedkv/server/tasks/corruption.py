@@ -1,9 +1,9 @@
 """Corruption checks: compares the data of all members by their HashKV at the same revision.
 
-There are three optional checks. The initial check runs before a member takes a leader's entries or, if that proves
-nothing, before it serves clients; the member does not start if its data differ from the others'. The periodic check
-runs on the leader and raises the CORRUPT alarm for each member whose data differ from the leader's, which stops all
-writes to the cluster. Members that do not answer are logged and skipped.
+There are three optional checks. The initial check runs before a member takes a leader's entries, and again before it
+serves clients; the member does not start if its data differ from the others'. The periodic check runs on the leader
+and raises the CORRUPT alarm for each member whose data differ from the leader's, which stops all writes to
+the cluster. Members that do not answer are logged and skipped.
 The third check compares the hashes that all members have stored at their compactions.
 
 Source: etcd ``server/etcdserver/corrupt.go``. etcd 3.5 raises the alarm for member 0, because it does not decide which
@@ -181,7 +181,6 @@ class CorruptionCheck(MemberComparison):
     _released: DeferredGroup[None] = field(default_factory=DeferredGroup)
     _committed_at_start = 0
     _is_holding = False
-    _matches_leader = False
 
     def hold_entries(self) -> None:
         """Take no entries until the data was compared with their sender's. Call this before Raft starts.
@@ -219,7 +218,6 @@ class CorruptionCheck(MemberComparison):
             raise CompactedError
         if theirs.hash != ours.hash:
             raise self._inconsistency(revision, [f"{leader:x}"])
-        self._matches_leader = revision == ours.revision
         _log.info(_SAME, revision=revision, peers=f"{leader:x}")
 
     def _not_compared(self, failure: Failure) -> None:
@@ -257,8 +255,6 @@ class CorruptionCheck(MemberComparison):
                 f"{self._committed_at_start}, the leader only {self.reads.confirmed_index}"
             )
         self._release()
-        if self._matches_leader:
-            return
         ours = await self.own_hash(0)
         differing: list[str] = []
         agreeing: list[str] = []

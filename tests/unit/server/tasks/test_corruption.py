@@ -250,11 +250,14 @@ class HeldEntriesTests(ComparisonCase):
         self.turn()
 
     def test_equal_data(self) -> None:
-        """The member catches up, and does not hash its data again."""
+        """The member catches up, and still refuses to serve if its data then differ from any member's."""
         checked = Deferred.fromCoroutine(self.check.check_initially())
         self.answer(self.body(self.ours._replace(revision=99)))
         self.assertTrue(self.takes_entry())
-        self.successResultOf(checked)
+        for asked, theirs in zip(self.peers.take(), (self.ours, self.ours._replace(hash=1)), strict=True):
+            asked.answer(200, self.body(theirs))
+        self.turn()
+        self.failureResultOf(checked, InconsistentDataError)
 
     def test_different_data(self) -> None:
         """The member stops without the entry."""
