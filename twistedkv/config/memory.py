@@ -101,6 +101,10 @@ class MemoryLimit:
         """The memory that a large read must leave free. A read up to this size is never refused."""
         return self.hard.size_bytes // 16
 
+    def reserve_bytes(self, read_bytes: int) -> int:
+        """The memory that a read must leave free. One within its share may use nearly all."""
+        return self.margin_bytes if read_bytes > self.max_read_bytes else self.margin_bytes // 4
+
     def free_bytes(self) -> int:
         """Measure how much of the hard limit is unused now. Where that is impossible, only the member's base counts."""
         if self.above is not None:

@@ -519,7 +519,7 @@ def within_memory(limit: MemoryLimit, steps: Steps[T], size: Callable[[], int]) 
                     free_bytes = limit.free_bytes()
                     most_free_bytes = max(most_free_bytes, free_bytes)
                     # A member may have had little free memory before, and the read may need none of it.
-                    if free_bytes <= min(margin_bytes, most_free_bytes // 2):
+                    if free_bytes <= min(limit.reserve_bytes(size()), most_free_bytes // 2):
                         raise ResponseTooLargeError
                 try:
                     answer = yield awaited

@@ -220,7 +220,7 @@ class CatchUpGroup:
             if size_bytes <= room_bytes and (
                 needed_bytes <= limit.margin_bytes
                 or needed_bytes <= limit.max_read_bytes - self._feed.store.index.key_memory_bytes
-                or needed_bytes <= limit.free_bytes() - limit.margin_bytes
+                or needed_bytes <= limit.free_bytes() - limit.reserve_bytes(size_bytes)
             ):
                 room_bytes, taken_bytes = room_bytes - size_bytes, needed_bytes
                 continue

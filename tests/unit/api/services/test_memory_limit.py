@@ -110,6 +110,13 @@ class ResponseTests(SynchronousTestCase):
         self.patch(MemoryLimit, "free_bytes", lambda _: len(VALUE) // 4 ** next(steps))
         self.assert_refused("Range", pb.RangeRequest(**ALL, revision=self.revision))
 
+    def test_a_read_within_its_share_may_use_most_of_the_margin(self) -> None:
+        self.patch(MemoryLimit, "max_read_bytes", 100 * len(VALUE))
+        self.put(b"a", b"")
+        first = iter([self.free_bytes])
+        self.patch(MemoryLimit, "free_bytes", lambda limit: next(first, limit.margin_bytes // 2))
+        self.assertEqual(self.read(revision=self.revision), 6)
+
     def test_deleted_values_are_counted(self) -> None:
         """They may take all free memory, because the estimate has admitted them."""
         deleted_at = self.member.answer("DeleteRange", pb.DeleteRangeRequest(**ALL)).header.revision

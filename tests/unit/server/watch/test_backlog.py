@@ -84,7 +84,7 @@ class MemoryLimitTests(WatchCase):
         self.assertEqual(responses[1].events[1].prev_kv.value, VALUE)
 
     def test_small_previous_values_need_room_for_their_copies(self) -> None:
-        for free_bytes, is_canceled in ((4 * len(VALUE), True), (8 * len(VALUE), False)):
+        for free_bytes, is_canceled in ((4 * len(VALUE), True), (5 * len(VALUE), False)):
             self.patch(MemoryLimit, "free_bytes", lambda _, free_bytes=free_bytes: free_bytes)
             for number in range(40):
                 self.member.answer("Put", pb.PutRequest(key=b"s%d" % number, value=bytes(len(VALUE) // 20)))
