@@ -66,6 +66,8 @@ class ThresholdCompaction(PeriodicTask):
         self._member = member
         self._store, self._database = member.state.applier.store, member.state.database
         self._quota = member.requests.quota
+        self._counts = member.state.applier.executor.counts
+        self._measured_put_bytes = 0
         self._limit_bytes = self._quota.limit_bytes if self._quota.limit_bytes > 0 else inf
         self._threshold_bytes = self._limit_bytes * member.config.auto_compaction_threshold / 100
         samples = round(KEPT_S / CHECK_S) + 1
@@ -83,6 +85,9 @@ class ThresholdCompaction(PeriodicTask):
         """Make room if the threshold is reached."""
         if self._database.failure or not self._member.leader:
             return
+        # The quota measures once a second, in which heavy writes can take much of a small one.
+        if self._counts.put_bytes - self._measured_put_bytes >= self._limit_bytes * _MIN_ROOM:
+            await self._measure()
         if self._quota.estimated_bytes >= self._threshold_bytes:
             await self._make_room()
         await self._clear_alarm()
@@ -104,8 +109,7 @@ class ThresholdCompaction(PeriodicTask):
             return
         # Rows may take twice their estimated space, so only half of the excess is compacted at a time.
         wanted_bytes, last = step_bytes + excess_bytes / 2 + self._growth_bytes, last_of(self._revisions[0])
-        counts = self._member.state.applier.executor.counts
-        put_bytes = counts.put_bytes
+        put_bytes = self._counts.put_bytes
         while self._found.size_bytes < wanted_bytes and self._found.position < last:
             read = partial(_read_on, self._found, last, wanted_bytes)
             self._found = await self._database.ask(StorageQuery(read, main_of(last)))
@@ -115,13 +119,17 @@ class ThresholdCompaction(PeriodicTask):
         with suppress(CompactedError):  # Another member was faster.
             await self._compact(self._found.revision, self._found.second, used_bytes)
         await self._measure_after_compaction()
-        self._growth_bytes = min(counts.put_bytes - put_bytes, self._threshold_bytes / 4)
+        self._growth_bytes = min(self._counts.put_bytes - put_bytes, self._threshold_bytes / 4)
+
+    async def _measure(self) -> None:
+        self._measured_put_bytes = self._counts.put_bytes
+        self._quota.size = await self._database.measure()
 
     async def _measure_after_compaction(self) -> None:
         """Wait until the last compaction has freed its space, so that no history is deleted for that space again."""
         compacted, sweeper = self._store.compacted, self._member.state.sweeper
         await sweeper.swept(compacted)
-        self._quota.size = await self._database.measure()
+        await self._measure()
         self._compacted, self._found = compacted, _Reclaimable(last_of(max(compacted, 0)))
         # SQLite frees no page that still has live rows. A database server's free space does not count anyway.
         if compacted > 0 and not self._database.is_remote and self._quota.estimated_bytes >= self._threshold_bytes:
@@ -150,7 +158,7 @@ class ThresholdCompaction(PeriodicTask):
             self._is_defragmenting = False  # After an error, compactions continue without it.
             self._is_defragmenting = not await self._database.run(lambda backend: backend.defragment())
             if not self._is_defragmenting:
-                await self._quota.refresh()
+                await self._measure()
 
     async def _clear_alarm(self) -> None:
         member_id, quota = self._member.cluster.member_id, self._quota
