@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 # These patterns rely on the project's formatter. Parsing all modules would double the time of a start.
-_FOR_TYPES: Final = re.compile(r"\nif TYPE_CHECKING:.*(?:\n(?: .*)?(?=\n))*")
+_FOR_TYPES: Final = re.compile(r"\nif (?:\w+\.)?TYPE_CHECKING:.*(?:\n(?: .*)?(?=\n))*")
 _LATE_IMPORT: Final = re.compile(r"\n ++(?:import ([\w.]+)(?= as |  #|\n)|from ([\w.]+) import (\([^)]*|[\w, ]+))")
 
 
@@ -35,7 +35,7 @@ def import_ahead(*modules: str, without: Collection[str] = ()) -> None:
         for module, names in wanted:
             if module not in without and module.partition(".")[0] not in without:
                 with suppress(Exception):  # An extra may be missing or broken. The code that needs it reports that.
-                    __import__(module, fromlist=names)
+                    __import__(module, fromlist=[name for name in names if f"{module}.{name}" not in without])
         wanted = []
 
 

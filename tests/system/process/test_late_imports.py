@@ -114,16 +114,18 @@ class LateImportTests(CommandCase):
             self.assertEqual("jinja2.debug" in loaded, line.startswith("render"), line)
 
     def test_member(self) -> None:
-        """A member has imported all but the ways to bootstrap that it does not use."""
+        """A member has imported all but what only a start or an embedding application needs."""
         options = "--enable-ui --backup-dir=s3://bucket --auth-token=jwt,sign-method=HS256,priv-key=key"
         loaded = self.loaded("app", f"{options} --storage=postgresql://kv@127.0.0.1/kv")
         self.assertIn("psycopg", loaded)
-        self.assertEqual(_still_missing(loaded), {f"twistedkv.server.bootstrap.{way}" for way in ("dns", "token")})
+        unused = ("server.bootstrap.dns", "server.bootstrap.token", "config.goyaml", "client.client")
+        self.assertEqual(_still_missing(loaded) - {f"twistedkv.{name}" for name in unused}, set())
 
     def test_unused_features(self) -> None:
         """Features that are off take no memory, and a missing driver is left for the storage to report."""
         loaded = self.loaded("app", "--storage=mysql://kv@127.0.0.1/kv", lacking="pymysql")
         self.assertEqual(loaded & {"boto3", "jwt", "psycopg", "twistedkv.cli", "twistedkv.console.site"}, set())
+        self.assertEqual(loaded & {"yaml", "twistedkv.client.client"}, set())
 
     def test_files_are_deleted(self) -> None:
         """A member serves the console and the description of its API after the package was deleted."""

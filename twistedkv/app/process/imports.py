@@ -16,6 +16,9 @@ def import_for_member(config: Config) -> None:
         "boto3 botocore": uses_s3,
         "jwt": config.auth_token.startswith("jwt"),
         "twistedkv.app.member.console twistedkv.console.sessions twistedkv.console.site": config.enable_ui,
+        "twistedkv.app.restore.verifyworker": config.backup_dir,
+        "yaml": config.enable_ui,
+        "twistedkv.config.goyaml": False,  # The configuration has been read.
         "twistedkv.client.client": False,  # Only an embedded member offers a client.
         "twistedkv.server.bootstrap.dns": config.discovery_srv,
         "twistedkv.server.bootstrap.token": config.discovery_token,
