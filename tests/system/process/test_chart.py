@@ -61,6 +61,17 @@ class RenderingTests(SynchronousTestCase):
         mutable = ("replicas", "template", "minReadySeconds")
         self.assertEqual({key: value for key, value in statefulset["spec"].items() if key not in mutable}, immutable)
 
+    def test_threshold(self) -> None:
+        """It is off unless it is set, also with the values of an earlier chart."""
+        for shape in ([], [PAIR]):
+            for values, expected in (
+                ("members=3", []),
+                ("autoCompactionThreshold=null", []),
+                ("autoCompactionThreshold=80", ["80"]),
+            ):
+                statefulset = str(render(*shape, f"--set={values}")["StatefulSet/kv"])
+                self.assertEqual(re.findall(r"--auto-compaction-threshold=(\w*)", statefulset), expected)
+
     def test_number_of_members(self) -> None:
         """The budget lets a minority be evicted, and a single member has none."""
         objects = render("--set=members=5")
