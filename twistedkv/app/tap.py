@@ -17,11 +17,12 @@ def makeService(options: Options) -> IService:
     from twisted.internet import reactor  # noqa: TID251 - twistd has chosen it
 
     # These imports are deferred, so that --help is fast.
-    from twistedkv.app.process.logging import log_of_twist, log_of_twistd
+    from twistedkv.app.process.logging import log_of_twistd, reopen_twist_log
     from twistedkv.app.process.service import make_service
 
     twistd = options.twistd
     if twistd is None:
-        return make_service(options.config, reactor, log_of_twist(options.parent or {}, options.config))
+        reopen_twist_log(options.parent or {})
+        return make_service(options.config, reactor)
     daemon = not twistd["nodaemon"] and not twistd["debug"]
     return make_service(options.config, reactor, log_of_twistd(twistd, options.config), daemon=daemon)

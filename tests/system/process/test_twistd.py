@@ -194,6 +194,18 @@ class OtherRunnerTests(_Case):
         self.assertEqual(process.wait(HANG_S), 0, log.read_text())
         self.assertNotIn("Traceback", log.read_text())
 
+    def test_sighup_ends_twist(self) -> None:
+        """Its log file follows logrotate without a signal."""
+        (log := self.directory / "log").touch()
+        command = [sys.executable, "-m", "twisted", f"--log-file={log}", "twistedkv", f"--data-dir={self.data}"]
+        self.addCleanup(signal.signal, signal.SIGHUP, signal.signal(signal.SIGHUP, signal.SIG_DFL))  # as without nohup
+        process = subprocess.Popen([*command, *self.urls()], env=self.environment())
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        until("it has started", lambda: "has started" in log.read_text() or process.poll() is not None, HANG_S)
+        process.send_signal(signal.SIGHUP)
+        self.assertEqual(process.wait(HANG_S), -signal.SIGHUP)
+
     def test_help_of_the_certificate_script(self) -> None:
         """``certs/make.py --help`` creates nothing."""
         script = shutil.copy(ROOT / "certs" / "make.py", self.directory)

@@ -141,12 +141,6 @@ class ProcessLog:
         self._files.append(file)
         return file
 
-    def take_over(self, opened: TextIO) -> AppendedFile:
-        """Replace a log file that ``twist`` has opened by one that can be rotated."""
-        with opened:
-            self._files.append(AppendedFile(opened.name))
-        return self._files[-1]
-
     def note_audit_log(self) -> None:
         """Remember the audit log's file, so that :meth:`rotate` can tell whether another program has replaced it."""
         with suppress(OSError):
@@ -224,14 +218,12 @@ def log_of_twistd(options: Mapping[str, Any], config: Config) -> ProcessLog | No
     return ProcessLog(config, _DAEMON_LOG, otherwise=config.data_dir / _DAEMON_LOG, owner=options.get("uid"))
 
 
-def log_of_twist(options: dict[str, Any], config: Config) -> ProcessLog | None:
-    """The log for twist's options, which keep their level and format. None unless they name a regular file."""
+def reopen_twist_log(options: dict[str, Any]) -> None:
+    """Replace the file of ``twist --log-file`` by one that follows logrotate. SIGHUP still ends the process."""
     name = getattr(options.get("logFile"), "name", None)
-    if not isinstance(name, str) or not os.path.isfile(name):
-        return None
-    log = ProcessLog(config)
-    options["logFile"] = log.take_over(options["logFile"])
-    return log
+    if isinstance(name, str) and os.path.isfile(name):
+        with options["logFile"]:
+            options["logFile"] = AppendedFile(name)
 
 
 def log_of_command(config: Config) -> ProcessLog:

@@ -26,7 +26,7 @@ from zope.interface import Interface, implementer
 
 from tests.support.members.workers import InlineWorker
 from twistedkv.app.member.auditfile import AuditLogService
-from twistedkv.app.process.logging import ProcessLog, log_of_command, log_of_twist, log_of_twistd
+from twistedkv.app.process.logging import ProcessLog, log_of_command, log_of_twistd, reopen_twist_log
 from twistedkv.app.process.service import MemberProcess
 from twistedkv.app.process.startup import StartupReporter
 from twistedkv.app.service import MemberService
@@ -159,7 +159,7 @@ class LogTests(SynchronousTestCase):
         """The file of `twist --log-file` keeps its mode, and continues after a rotation."""
         options = {"logFile": self.path.open("a")}
         self.path.chmod(0o644)
-        log_of_twist(options, load_config({}, {}))
+        reopen_twist_log(options)
         self.addCleanup(options["logFile"].close)
         moved = self.path.rename(f"{self.path}.1")
         options["logFile"].write("line")
