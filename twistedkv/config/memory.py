@@ -102,7 +102,7 @@ class MemoryLimit:
         return self.hard.size_bytes // 16
 
     def reserve_bytes(self, read_bytes: int) -> int:
-        """The memory that a read must leave free. One within its share may use nearly all."""
+        """The memory that a read must leave free. One whose estimate is within its share may use nearly all."""
         return self.margin_bytes if read_bytes > self.max_read_bytes else self.margin_bytes // 4
 
     def free_bytes(self) -> int:

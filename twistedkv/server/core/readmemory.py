@@ -475,8 +475,13 @@ class ReadMemory:
             raise ResponseTooLargeError
 
     def check_possible(self, response_bytes: int) -> None:
-        """Like :meth:`check`, but keep nothing for writes, and always admit the share of one read."""
-        if response_bytes > self.limit.max_read_bytes and response_bytes > self.limit.free_bytes():
+        """Like :meth:`check`, but keep nothing for writes, and always admit the share of one read.
+
+        Memory that the allocator keeps for reuse is measured as used. So a response may exceed the free memory by an
+        eighth of the limit; :func:`within_memory` ends it if it does not fit.
+        """
+        limit = self.limit
+        if response_bytes > limit.max_read_bytes and response_bytes > limit.free_bytes() + limit.size_bytes // 8:
             raise ResponseTooLargeError
 
     def guarded(self, reservation: ReadReservation, steps: Steps[T]) -> Steps[T]:
@@ -510,7 +515,7 @@ class ReadMemory:
 
 def within_memory(limit: MemoryLimit, steps: Steps[T], size: Callable[[], int]) -> Steps[T]:
     """Run ``steps``, but raise ResponseTooLargeError if their ``size`` in bytes is large and the memory runs out."""
-    margin_bytes, most_free_bytes = limit.margin_bytes, 0
+    margin_bytes, reserve_bytes, most_free_bytes = limit.margin_bytes, limit.reserve_bytes(size()), 0
     with closing(steps):
         try:
             awaited = next(steps)
@@ -519,7 +524,7 @@ def within_memory(limit: MemoryLimit, steps: Steps[T], size: Callable[[], int]) 
                     free_bytes = limit.free_bytes()
                     most_free_bytes = max(most_free_bytes, free_bytes)
                     # A member may have had little free memory before, and the read may need none of it.
-                    if free_bytes <= min(limit.reserve_bytes(size()), most_free_bytes // 2):
+                    if free_bytes <= min(reserve_bytes, most_free_bytes // 2):
                         raise ResponseTooLargeError
                 try:
                     answer = yield awaited

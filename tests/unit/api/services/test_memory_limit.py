@@ -12,6 +12,7 @@ from twistedkv.api.services import rangestream
 from twistedkv.config.memory import MemoryLimit
 from twistedkv.errors import Code, FutureRevisionError
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.server.core.readmemory import ResponseTooLargeError, within_memory
 
 VALUE = bytes(100_000)
 ALL = {"key": b"a", "range_end": b"z"}
@@ -118,15 +119,25 @@ class ResponseTests(SynchronousTestCase):
         self.assertEqual(self.read(revision=self.revision), 6)
 
     def test_deleted_values_are_counted(self) -> None:
-        """They may take all free memory, because the estimate has admitted them."""
+        """They may exceed the free memory by an eighth of the limit, because the allocator may have that much."""
+        self.free_bytes = 3 * len(VALUE)
         deleted_at = self.member.answer("DeleteRange", pb.DeleteRangeRequest(**ALL)).header.revision
         old = pb.RangeRequest(**ALL, revision=self.revision)
         self.assert_refused("Range", old)
         for writes in ([], [PUT]):
             self.assert_refused("Txn", pb.TxnRequest(success=[{"request_range": old}, *writes]))
         self.assertEqual(self.member.store.revision, deleted_at)
-        self.free_bytes = 6 * len(VALUE)
+        self.free_bytes = 4 * len(VALUE)
         self.assertEqual(self.read(revision=self.revision), 6)
+
+    def test_the_estimate_decides_how_much_stays_free(self) -> None:
+        def finish(estimate_bytes):
+            sizes, free = iter([estimate_bytes]), iter([self.free_bytes])
+            self.patch(MemoryLimit, "free_bytes", lambda limit: next(free, limit.margin_bytes // 2))
+            return list(within_memory(self.memory.limit, (n for n in range(3)), lambda: next(sizes, 5 * len(VALUE))))
+
+        self.assertEqual(finish(0), [0, 1, 2])
+        self.assertRaises(ResponseTooLargeError, finish, 5 * len(VALUE))
 
     def test_a_stream_cuts_its_parts(self) -> None:
         self.patch(rangestream, "CUT_PART_BYTES", len(VALUE) // 2)
