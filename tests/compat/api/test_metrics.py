@@ -25,9 +25,12 @@ NOT_IN_3_5 = {  # Metrics of a single member that etcd 3.5 lacks, each with the 
 }
 OWN = {  # The metrics that only twistedkv has, on a member without TLS and peers.
     "twistedkv_auto_compaction_retention",
+    "twistedkv_auto_compaction_threshold",
     "twistedkv_build_info",
     "twistedkv_database_backlog_bytes",
     "twistedkv_database_quota_used_bytes",
+    "twistedkv_disk_backend_commit_recent_seconds",
+    "twistedkv_disk_wal_fsync_recent_seconds",
     "twistedkv_port_exposed",
     "twistedkv_quota_refused_total",
     "twistedkv_quota_warned_total",
@@ -41,6 +44,9 @@ OWN = {  # The metrics that only twistedkv has, on a member without TLS and peer
     "twistedkv_storage_info",
     "twistedkv_storage_several_primaries",
     "twistedkv_stuck_seconds",
+    "twistedkv_threshold_compaction_history_seconds",
+    "twistedkv_threshold_compaction_timestamp_seconds",
+    "twistedkv_threshold_compactions_total",
 }
 NOT_OURS = {  # Prefixes of the metrics that twistedkv does not have, each with the reason.
     "go_": "we are not written in Go",
