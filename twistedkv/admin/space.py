@@ -53,7 +53,12 @@ def _quota_bytes(member: MemberFacts, status: pb.StatusResponse) -> float:
 
 def _advice_to_make_room(member: MemberFacts, status: pb.StatusResponse, facts: ClusterFacts) -> str:
     """The remedies for a nearly full database, beginning with those that delete the least."""
-    if status.dbSizeInUse < _FULL * _quota_bytes(member, status):  # In etcd, unused space counts against the quota.
+    # In etcd, unused space counts against the quota. The status lacks changes that were not written when it was taken.
+    needed_bytes = max(
+        status.dbSizeInUse + member.metrics.get("twistedkv_database_backlog_bytes", 0),
+        quota_used_bytes(member, status) - (status.dbSize - status.dbSizeInUse),
+    )
+    if needed_bytes < _FULL * _quota_bytes(member, status):
         return "Run `tkv defrag --cluster`, which frees enough space and deletes nothing"
     threshold = member.metrics.get(THRESHOLD, None)  # etcd and releases before 1.3 lack the option.
     if threshold:

@@ -52,6 +52,12 @@ class AdviceTests(SynchronousTestCase):
             self.assertIn("`tkv alarm disarm`", advice)
             self.assertNotRegex(advice, DESTRUCTIVE)
 
+    def test_defragmentation_does_not_free_unwritten_changes(self):
+        for size_bytes, backlog_bytes in ((700, 0), (5000, 400)):
+            metrics = {"twistedkv_database_quota_used_bytes": 1100, "twistedkv_database_backlog_bytes": backlog_bytes}
+            own = member(1, probe_of(metrics), dbSizeQuota=1000, dbSize=size_bytes, dbSizeInUse=700)
+            self.assertIn("--quota-backend-bytes", advice_for(own, alarms=[AlarmMember(memberID=1, alarm=NOSPACE)]))
+
     def test_corrupt_leader_names_the_other_members(self):
         alarms = [AlarmMember(memberID=number, alarm=CORRUPT) for number in (0, 2, 3)]
         self.assertNotRegex(advice_for(member(1), member(2), member(3), alarms=alarms), r"member replace \d")
