@@ -63,6 +63,9 @@ class FullDatabase(OnDatabase):
         until("the quota is reached", lambda: self.grpc.call(next(requests)).text == NoSpaceError.text)
 
     def run_advice(self):
+        # Newly written rows do not count until the next measurement, so the database can seem to have room.
+        self.ask(pb.HashKVRequest())
+        until("all rows are measured", lambda: "tkv compaction" in self.advice("alarm disarm"))
         for command in re.findall("`tkv (.*?)`", self.advice("alarm disarm")):
             ended = self.tkv(*command.split())
             self.assertEqual(ended.status, 0, ended.stderr)
