@@ -18,10 +18,10 @@ from tests.simulation.actors.http.connection import HTTPConnection
 from tests.simulation.distance import ROLES, ROUND_TRIP_S, DistantCase
 from tests.support.clientside.plans import apply_all, batches
 from tests.support.selection import slow
-from twistedkv.agent.http.consul import registry
-from twistedkv.agent.http.consul.definitions import ServiceDefinition
 from twistedkv.agent.http.consul.jsonobject import JSONObject
-from twistedkv.agent.http.consul.registry import AgentRegistry
+from twistedkv.agent.http.consul.registration import registry
+from twistedkv.agent.http.consul.registration.definitions import ServiceDefinition
+from twistedkv.agent.http.consul.registration.registry import AgentRegistry
 from twistedkv.agent.nodes import Node
 from twistedkv.client.client import Client
 from twistedkv.client.discovery.catalog import Catalog

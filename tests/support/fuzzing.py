@@ -22,14 +22,14 @@ from tests.support.protocols.calls import RecordedCall
 from tests.support.protocols.grpcpeers import PUT, WATCH, H2Client, framed, put_bytes
 from tests.support.protocols.httpfakes import PEER, FakeTransport, Wire, request
 from tests.support.storage.etcdfiles import META, buckets, written
-from twistedkv.agent.http.consul.definitions import ServiceDefinition
-from twistedkv.agent.http.consul.filters import Subject, parse_filter
+from twistedkv.agent.http.consul.catalog.filters import Subject, parse_filter
+from twistedkv.agent.http.consul.catalog.records import EncodedElement
 from twistedkv.agent.http.consul.jsonobject import JSONObject
-from twistedkv.agent.http.consul.keytable import KeyTable, StoredKey
-from twistedkv.agent.http.consul.operations import Draft, parse_operations
+from twistedkv.agent.http.consul.keys.operations import Draft, parse_operations
+from twistedkv.agent.http.consul.keys.table import KeyTable, StoredKey
 from twistedkv.agent.http.consul.query import ConsulRequestError
-from twistedkv.agent.http.consul.records import EncodedElement
-from twistedkv.agent.http.consul.sessions import Session
+from twistedkv.agent.http.consul.registration.definitions import ServiceDefinition
+from twistedkv.agent.http.consul.sessions.definitions import Session
 from twistedkv.agent.nodes import Node
 from twistedkv.api.http.jsonpb import from_json, to_json
 from twistedkv.client.discovery.instances import Instance

@@ -6,8 +6,8 @@ from typing import ClassVar
 
 from tests.support.discovery.memoryagent import NODE, AgentCase
 from twistedkv.agent.http.consul import resource
-from twistedkv.agent.http.consul.exposedkeys import ExposedKeys
-from twistedkv.agent.http.consul.sessionstore import ClusterSessions
+from twistedkv.agent.http.consul.keys.exposed import ExposedKeys
+from twistedkv.agent.http.consul.sessions.store import ClusterSessions
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import RangeRequest
 

@@ -3,8 +3,9 @@
 import json
 
 from tests.support.discovery.memoryagent import NODE, AgentCase
-from twistedkv.agent.http.consul import checks, nodekeys, pending, registry, resource, ttlstore
-from twistedkv.agent.http.consul.registry import AgentRegistry
+from twistedkv.agent.http.consul import resource
+from twistedkv.agent.http.consul.registration import checks, nodekeys, pending, registry, ttlstore
+from twistedkv.agent.http.consul.registration.registry import AgentRegistry
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import RangeRequest

@@ -35,7 +35,7 @@ from tests.support.servers.serving import (
     request,
     without_consul_itself,
 )
-from twistedkv.agent.http.consul.registry import _CATALOG_TIMEOUT_S
+from twistedkv.agent.http.consul.registration.registry import _CATALOG_TIMEOUT_S
 from twistedkv.pb.health_pb2 import HealthCheckResponse
 from twistedkv.pb.rpc_pb2 import LeaseRevokeRequest
 

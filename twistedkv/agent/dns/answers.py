@@ -26,7 +26,7 @@ from twisted.names import dns
 from twistedkv.agent.dns import wire
 from twistedkv.agent.dns.hosts import HostResolver
 from twistedkv.agent.dns.wire import Address, DNSAnswer, SRVTarget
-from twistedkv.agent.http.consul.details import ServiceDetails
+from twistedkv.agent.http.consul.registration.details import ServiceDetails
 from twistedkv.agent.nodes import Node, NodeDirectory
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import MAX_WEIGHT, Instance, one_per_address

@@ -15,12 +15,12 @@ import click
 from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 
-from twistedkv.agent.http.consul.exposedkeys import ExposedKeys
-from twistedkv.agent.http.consul.keymirror import ExposedMirror
-from twistedkv.agent.http.consul.nodekeys import DEFAULT_RETENTION_S
-from twistedkv.agent.http.consul.registry import AgentRegistry
+from twistedkv.agent.http.consul.keys.exposed import ExposedKeys
+from twistedkv.agent.http.consul.keys.mirror import ExposedMirror
+from twistedkv.agent.http.consul.registration.nodekeys import DEFAULT_RETENTION_S
+from twistedkv.agent.http.consul.registration.registry import AgentRegistry
 from twistedkv.agent.http.consul.resource import ConsulSettings
-from twistedkv.agent.http.consul.sessionstore import ClusterSessions
+from twistedkv.agent.http.consul.sessions.store import ClusterSessions
 from twistedkv.agent.http.service import HTTPService
 from twistedkv.agent.listening import ListeningService, reserve_descriptors
 from twistedkv.agent.messages import say

@@ -9,7 +9,7 @@ from twisted.python.failure import Failure
 from tests.support.discovery.memoryagent import NODE, AgentCase
 from tests.support.discovery.statuses import gone, registered
 from tests.support.selection import slow
-from twistedkv.agent.http.consul.answers import ListCache, ListFilter, ListKey, ListKind
+from twistedkv.agent.http.consul.catalog.lists import ListCache, ListFilter, ListKey, ListKind
 from twistedkv.client.discovery import catalog as catalog_module
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance

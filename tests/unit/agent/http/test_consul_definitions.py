@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.agent.http.consul.definitions import MAX_CHECKS, MAX_DEFINITION_BYTES, ServiceDefinition
-from twistedkv.agent.http.consul.details import ServiceDetails
 from twistedkv.agent.http.consul.jsonobject import JSONObject
+from twistedkv.agent.http.consul.registration.definitions import MAX_CHECKS, MAX_DEFINITION_BYTES, ServiceDefinition
+from twistedkv.agent.http.consul.registration.details import ServiceDetails
 from twistedkv.agent.nodes import Node
 from twistedkv.client.discovery.checks import Check
 from twistedkv.client.discovery.instances import Instance

@@ -6,10 +6,10 @@ from urllib.parse import quote
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.discovery.registeringagent import PASSING, TTL, RegistrationCase
-from twistedkv.agent.http.consul import filters
-from twistedkv.agent.http.consul.filters import MAX_FILTER_DEPTH, MAX_FILTER_LENGTH, Subject, parse_filter
+from twistedkv.agent.http.consul.catalog import filters
+from twistedkv.agent.http.consul.catalog.filters import MAX_FILTER_DEPTH, MAX_FILTER_LENGTH, Subject, parse_filter
+from twistedkv.agent.http.consul.catalog.records import EncodedElement
 from twistedkv.agent.http.consul.query import ConsulRequestError
-from twistedkv.agent.http.consul.records import EncodedElement
 from twistedkv.scheduling.slices import at_once
 
 

@@ -4,7 +4,7 @@ from twisted.internet.error import ConnectionDone
 from twisted.python.failure import Failure
 
 from tests.support.discovery.keysagent import KeysCase
-from twistedkv.agent.http.consul import exposedkeys
+from twistedkv.agent.http.consul.keys import exposed
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES
 from twistedkv.client.kv.txn import Key
 from twistedkv.pb.methods import LEASE_GRANT
@@ -256,7 +256,7 @@ class BlockingTests(KeysCase):
         self.assertEqual(self.answered(*waiting), [True, False])
 
     def test_index_beyond_the_limit_displaces_one_without_queries(self):
-        self.patch(exposedkeys, "MAX_INDEXES", 2)
+        self.patch(exposed, "MAX_INDEXES", 2)
         waiting = self.block("c/a/?recurse")
         self.block("c/b/?recurse")
         self.connection.connectionLost(Failure(ConnectionDone()))

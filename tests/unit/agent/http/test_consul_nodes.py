@@ -4,7 +4,7 @@ import json
 
 from tests.support.discovery.memoryagent import NODE
 from tests.support.discovery.registeringagent import PASSING, TTL, WEB, RegistrationCase
-from twistedkv.agent.http.consul.nodekeys import LEASE_TTL_S
+from twistedkv.agent.http.consul.registration.nodekeys import LEASE_TTL_S
 from twistedkv.agent.nodes import Node
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services import listing

@@ -2,8 +2,8 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.agent.http.consul.filters import MAX_PROGRAM_SIZE
-from twistedkv.agent.http.consul.patterns import compile_pattern
+from twistedkv.agent.http.consul.catalog.filters import MAX_PROGRAM_SIZE
+from twistedkv.agent.http.consul.catalog.patterns import compile_pattern
 
 # Each pattern has a text that it matches, and one that it does not match.
 CASES = (

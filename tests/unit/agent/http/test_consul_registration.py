@@ -10,9 +10,9 @@ from twisted.python.failure import Failure
 from tests.support.discovery.memoryagent import NODE
 from tests.support.discovery.registeringagent import PASSING, TTL, WEB, RegistrationCase
 from tests.support.selection import slow
-from twistedkv.agent.http.consul import nodekeys, pending, registry
-from twistedkv.agent.http.consul.nodekeys import LEASE_TTL_S
-from twistedkv.agent.http.consul.registry import AgentRegistry
+from twistedkv.agent.http.consul.registration import nodekeys, pending, registry
+from twistedkv.agent.http.consul.registration.nodekeys import LEASE_TTL_S
+from twistedkv.agent.http.consul.registration.registry import AgentRegistry
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES
 from twistedkv.client.concurrency.lease import keep_alive
 from twistedkv.pb.methods import PUT, TXN

@@ -1,8 +1,8 @@
 """Sessions and locks of Consul's API. tests/system/cli/test_consul_locks.py compares them with Consul."""
 
 from tests.support.discovery.keysagent import KeysCase, operation
-from twistedkv.agent.http.consul import sessionstore
-from twistedkv.agent.http.consul.keytable import KeyOrPrefix
+from twistedkv.agent.http.consul.keys.table import KeyOrPrefix
+from twistedkv.agent.http.consul.sessions import store
 from twistedkv.pb.methods import LEASE_LEASES, LEASE_REVOKE
 from twistedkv.pb.rpc_pb2 import LeaseLeasesRequest, LeaseRevokeRequest
 
@@ -93,7 +93,7 @@ class LifetimeTests(SessionsCase):
         self.assertEqual((len(self.sessions._kept), len(streams) < 200), (98, True))
 
     def test_destroyed_session_leaves_nothing(self):
-        self.patch(sessionstore, "MAX_KEPT_SESSIONS", 1)
+        self.patch(store, "MAX_KEPT_SESSIONS", 1)
         for _ in range(2):
             session = self.session(TTL="1h")
             self.assertEqual(self.finish(self.begin_put("session/create")).status, 429)

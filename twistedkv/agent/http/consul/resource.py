@@ -23,16 +23,16 @@ from twisted.web.server import Request
 
 from twistedkv.agent.http.blocking import BlockingQueries
 from twistedkv.agent.http.consul.access import refusal
-from twistedkv.agent.http.consul.agentroutes import AgentRoutes, is_agent_route
-from twistedkv.agent.http.consul.answers import ANY_STATE, ListCache, ListFilter, ListKey, ListKind, indented
-from twistedkv.agent.http.consul.exposedkeys import ExposedKeys
-from twistedkv.agent.http.consul.filters import Subject, parse_filter
-from twistedkv.agent.http.consul.keyroutes import KeyRoutes
+from twistedkv.agent.http.consul.catalog.filters import Subject, parse_filter
+from twistedkv.agent.http.consul.catalog.lists import ANY_STATE, ListCache, ListFilter, ListKey, ListKind, indented
+from twistedkv.agent.http.consul.catalog.records import agent, member, node_id
+from twistedkv.agent.http.consul.keys.exposed import ExposedKeys
+from twistedkv.agent.http.consul.keys.routes import KeyRoutes
 from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
-from twistedkv.agent.http.consul.records import agent, member, node_id
-from twistedkv.agent.http.consul.registry import AgentRegistry
-from twistedkv.agent.http.consul.sessionroutes import SESSION_READS, SESSION_WRITES, SessionRoutes
-from twistedkv.agent.http.consul.sessionstore import ClusterSessions
+from twistedkv.agent.http.consul.registration.registry import AgentRegistry
+from twistedkv.agent.http.consul.registration.routes import AgentRoutes, is_agent_route
+from twistedkv.agent.http.consul.sessions.routes import SESSION_READS, SESSION_WRITES, SessionRoutes
+from twistedkv.agent.http.consul.sessions.store import ClusterSessions
 from twistedkv.agent.http.replies import reply
 from twistedkv.agent.messages import say
 from twistedkv.agent.nodes import DEFAULT_DATACENTER, Node, default_node

@@ -13,9 +13,9 @@ from twisted.internet import defer
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
-from twistedkv.agent.http.consul.keytable import KeyOrPrefix, KeyTable, StoredKey, key_of
+from twistedkv.agent.http.consul.keys.table import KeyOrPrefix, KeyTable, StoredKey, key_of
 from twistedkv.agent.http.consul.query import ConsulRequestError
-from twistedkv.agent.http.consul.releases import release_due
+from twistedkv.agent.http.consul.sessions.releases import release_due
 from twistedkv.agent.messages import say
 from twistedkv.client.concurrency.task import PersistentTask
 from twistedkv.client.discovery.mergedwatch import MergedWatch

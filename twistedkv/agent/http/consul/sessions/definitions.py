@@ -11,7 +11,7 @@ from typing import Final
 import orjson
 
 from twistedkv.agent.http.consul.jsonobject import JSONObject
-from twistedkv.agent.http.consul.keytable import StoredKey
+from twistedkv.agent.http.consul.keys.table import StoredKey
 from twistedkv.agent.http.consul.query import ConsulRequestError
 from twistedkv.gocompat.durations import parse_wire_duration_s
 

@@ -9,11 +9,11 @@ from typing import Final
 
 import orjson
 
-from twistedkv.agent.http.consul.exposedkeys import ExposedKeys
-from twistedkv.agent.http.consul.keytable import KeyOrPrefix
-from twistedkv.agent.http.consul.operations import UNCOMMITTED, Operation, parse_operations
+from twistedkv.agent.http.consul.keys.exposed import ExposedKeys
+from twistedkv.agent.http.consul.keys.operations import UNCOMMITTED, Operation, parse_operations
+from twistedkv.agent.http.consul.keys.table import KeyOrPrefix
+from twistedkv.agent.http.consul.keys.transactions import KeyTransaction
 from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
-from twistedkv.agent.http.consul.transactions import KeyTransaction
 from twistedkv.client.kv.txn import Key
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse

@@ -8,9 +8,9 @@ from http import HTTPStatus
 from typing import Final, NamedTuple, NoReturn
 
 from twistedkv.agent.http.consul.jsonobject import JSONObject, parse_objects
-from twistedkv.agent.http.consul.keytable import KeyEntry, KeyOrPrefix, KeyTable, StoredKey, key_of
+from twistedkv.agent.http.consul.keys.table import KeyEntry, KeyOrPrefix, KeyTable, StoredKey, key_of
 from twistedkv.agent.http.consul.query import ConsulRequestError
-from twistedkv.agent.http.consul.sessions import Session
+from twistedkv.agent.http.consul.sessions.definitions import Session
 from twistedkv.keyspace.consulkeys import ATTRIBUTES, LOCKS, MAX_FLAGS, SESSIONS, KeyAttributes
 
 MAX_OPERATIONS: Final = 128  # Consul 1.7 allows half as many.

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
-from twistedkv.agent.http.consul.details import CheckLabel, ServiceDetails
 from twistedkv.agent.http.consul.jsonobject import JSONObject, text_list
+from twistedkv.agent.http.consul.registration.details import CheckLabel, ServiceDetails
 from twistedkv.agent.nodes import Node
 from twistedkv.client.discovery.checks import Check
 from twistedkv.client.discovery.instances import Instance

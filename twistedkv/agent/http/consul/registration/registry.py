@@ -20,16 +20,22 @@ from twisted.internet import defer
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
-from twistedkv.agent.http.consul.changequeue import ChangeQueue, Names
-from twistedkv.agent.http.consul.checks import AgentCheck
-from twistedkv.agent.http.consul.definitions import CRITICAL, PASSING, CheckDefinition, ServiceDefinition, status_of
-from twistedkv.agent.http.consul.details import CheckLabel
 from twistedkv.agent.http.consul.jsonobject import JSONObject
-from twistedkv.agent.http.consul.maintenance import disabling, enabling, is_alone
-from twistedkv.agent.http.consul.nodekeys import DEFAULT_RETENTION_S, NodeRegistrations
-from twistedkv.agent.http.consul.pending import PendingWrites
 from twistedkv.agent.http.consul.query import ConsulRequestError
-from twistedkv.agent.http.consul.ttlstore import TTLStore
+from twistedkv.agent.http.consul.registration.changequeue import ChangeQueue, Names
+from twistedkv.agent.http.consul.registration.checks import AgentCheck
+from twistedkv.agent.http.consul.registration.definitions import (
+    CRITICAL,
+    PASSING,
+    CheckDefinition,
+    ServiceDefinition,
+    status_of,
+)
+from twistedkv.agent.http.consul.registration.details import CheckLabel
+from twistedkv.agent.http.consul.registration.maintenance import disabling, enabling, is_alone
+from twistedkv.agent.http.consul.registration.nodekeys import DEFAULT_RETENTION_S, NodeRegistrations
+from twistedkv.agent.http.consul.registration.pending import PendingWrites
+from twistedkv.agent.http.consul.registration.ttlstore import TTLStore
 from twistedkv.agent.messages import say
 from twistedkv.agent.nodes import NODE_MAINTENANCE, Node, is_shown
 from twistedkv.client.concurrency.task import PersistentTask

@@ -12,8 +12,8 @@ from uuid import NAMESPACE_DNS, uuid5
 import orjson
 
 from twistedkv import __version__
-from twistedkv.agent.http.consul.definitions import CRITICAL, PASSING, status_of
-from twistedkv.agent.http.consul.details import SERVICE_MAINTENANCE, CheckLabel, ServiceDetails
+from twistedkv.agent.http.consul.registration.definitions import CRITICAL, PASSING, status_of
+from twistedkv.agent.http.consul.registration.details import SERVICE_MAINTENANCE, CheckLabel, ServiceDetails
 from twistedkv.agent.nodes import NODE_MAINTENANCE, Node, node_name
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import CheckResult, State, Status

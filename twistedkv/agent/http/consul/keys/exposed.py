@@ -19,8 +19,8 @@ from typing import Final
 
 from twisted.internet import defer
 
-from twistedkv.agent.http.consul.keymirror import ExposedMirror
-from twistedkv.agent.http.consul.keytable import KeyEntry, KeyOrPrefix
+from twistedkv.agent.http.consul.keys.mirror import ExposedMirror
+from twistedkv.agent.http.consul.keys.table import KeyEntry, KeyOrPrefix
 from twistedkv.agent.http.consul.query import ConsulRequestError
 from twistedkv.client.transport.channel import Channel
 from twistedkv.keyspace.consulkeys import LOCKS

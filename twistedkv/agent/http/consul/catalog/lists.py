@@ -21,9 +21,15 @@ from zlib import crc32
 import orjson
 from sortedcontainers import SortedDict
 
-from twistedkv.agent.http.consul.definitions import CRITICAL, PASSING, WARNING
-from twistedkv.agent.http.consul.filters import FilterExpression
-from twistedkv.agent.http.consul.records import EncodedElement, InstanceRecord, ServiceRecord, node_checks, node_fields
+from twistedkv.agent.http.consul.catalog.filters import FilterExpression
+from twistedkv.agent.http.consul.catalog.records import (
+    EncodedElement,
+    InstanceRecord,
+    ServiceRecord,
+    node_checks,
+    node_fields,
+)
+from twistedkv.agent.http.consul.registration.definitions import CRITICAL, PASSING, WARNING
 from twistedkv.agent.nodes import Node, NodeDirectory, is_shown, node_name
 from twistedkv.client.discovery.catalog import Catalog, StatusChanges
 from twistedkv.client.discovery.instances import InstanceIdentity

@@ -11,11 +11,11 @@ from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 from itertools import groupby
 
-from twistedkv.agent.http.consul.exposedkeys import ExposedKeys
-from twistedkv.agent.http.consul.keytable import KeyOrPrefix, KeyTable, StoredKey, key_of
-from twistedkv.agent.http.consul.operations import UNCOMMITTED, Draft, Operation
+from twistedkv.agent.http.consul.keys.exposed import ExposedKeys
+from twistedkv.agent.http.consul.keys.operations import UNCOMMITTED, Draft, Operation
+from twistedkv.agent.http.consul.keys.table import KeyOrPrefix, KeyTable, StoredKey, key_of
 from twistedkv.agent.http.consul.query import ConsulRequestError
-from twistedkv.agent.http.consul.releases import release_due
+from twistedkv.agent.http.consul.sessions.releases import release_due
 from twistedkv.client.kv.txn import Key
 from twistedkv.errors import TooManyOpsError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN

@@ -22,9 +22,9 @@ from weakref import WeakKeyDictionary
 
 import orjson
 
-from twistedkv.agent.http.consul.patterns import compile_pattern
+from twistedkv.agent.http.consul.catalog.patterns import compile_pattern
+from twistedkv.agent.http.consul.catalog.records import EncodedElement
 from twistedkv.agent.http.consul.query import ConsulRequestError
-from twistedkv.agent.http.consul.records import EncodedElement
 from twistedkv.scheduling.slices import Steps
 
 MAX_FILTER_LENGTH: Final = 4096

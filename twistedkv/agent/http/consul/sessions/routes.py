@@ -6,8 +6,8 @@ from http import HTTPStatus
 from typing import Final
 
 from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
-from twistedkv.agent.http.consul.sessions import Session
-from twistedkv.agent.http.consul.sessionstore import ClusterSessions
+from twistedkv.agent.http.consul.sessions.definitions import Session
+from twistedkv.agent.http.consul.sessions.store import ClusterSessions
 
 SESSION_WRITES: Final = ("create", "renew", "destroy")
 SESSION_READS: Final = ("info", "list", "node")

@@ -10,7 +10,11 @@ from typing import Final
 
 import orjson
 
-from twistedkv.agent.http.consul.definitions import (
+from twistedkv.agent.http.consul.catalog.filters import Subject, parse_filter
+from twistedkv.agent.http.consul.catalog.records import EncodedElement, Fields, ServiceRecord, node_maintenance_check
+from twistedkv.agent.http.consul.jsonobject import JSONObject
+from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
+from twistedkv.agent.http.consul.registration.definitions import (
     CRITICAL,
     PASSING,
     WARNING,
@@ -18,12 +22,8 @@ from twistedkv.agent.http.consul.definitions import (
     ServiceDefinition,
     checked_status,
 )
-from twistedkv.agent.http.consul.details import SERVICE_MAINTENANCE
-from twistedkv.agent.http.consul.filters import Subject, parse_filter
-from twistedkv.agent.http.consul.jsonobject import JSONObject
-from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
-from twistedkv.agent.http.consul.records import EncodedElement, Fields, ServiceRecord, node_maintenance_check
-from twistedkv.agent.http.consul.registry import AgentRegistry, LocalService
+from twistedkv.agent.http.consul.registration.details import SERVICE_MAINTENANCE
+from twistedkv.agent.http.consul.registration.registry import AgentRegistry, LocalService
 from twistedkv.agent.nodes import NODE_MAINTENANCE
 from twistedkv.client.discovery.checks.outcomes import OutputSanitizer
 from twistedkv.client.discovery.statuses import MAX_REASON_LENGTH

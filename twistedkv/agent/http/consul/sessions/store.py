@@ -24,11 +24,11 @@ from twisted.internet import defer
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
 
-from twistedkv.agent.http.consul.keytable import KeyOrPrefix, StoredKey
+from twistedkv.agent.http.consul.keys.table import KeyOrPrefix, StoredKey
 from twistedkv.agent.http.consul.query import ConsulRequestError
-from twistedkv.agent.http.consul.releases import release_due
-from twistedkv.agent.http.consul.renewer import LeaseRenewer
-from twistedkv.agent.http.consul.sessions import Session
+from twistedkv.agent.http.consul.sessions.definitions import Session
+from twistedkv.agent.http.consul.sessions.releases import release_due
+from twistedkv.agent.http.consul.sessions.renewer import LeaseRenewer
 from twistedkv.client.concurrency.lease import renew_once
 from twistedkv.client.concurrency.task import PersistentTask
 from twistedkv.client.kv.grants import grant_lease, revoke_lease

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall
 
-from twistedkv.agent.http.consul.definitions import CRITICAL, PASSING, WARNING, CheckDefinition, status_of
+from twistedkv.agent.http.consul.registration.definitions import CRITICAL, PASSING, WARNING, CheckDefinition, status_of
 from twistedkv.agent.messages import say
 from twistedkv.client.discovery.checks import HealthMonitor
 from twistedkv.client.discovery.checks.timing import LONGEST_S
