@@ -52,8 +52,8 @@ class AgentCase(MemoryCommandCase):
         self.run_now(self.catalog.__aexit__(None, None, None))
         super().tearDown()
 
-    def serve(self, catalog: Catalog, datacenter: str = "dc1", **settings: Any) -> None:
-        self.site: Any = CatalogSite(catalog, self.cluster.reactor, ConsulSettings(datacenter, node=NODE, **settings))
+    def serve(self, catalog: Catalog, datacenter: str = "dc1", node: Node = NODE, **settings: Any) -> None:
+        self.site: Any = CatalogSite(catalog, self.cluster.reactor, ConsulSettings(datacenter, node=node, **settings))
         self.site.timeOut = None
 
     def change(self, *transactions: TxnRequest) -> None:

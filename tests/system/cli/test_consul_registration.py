@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import product
 from random import Random
@@ -261,7 +262,7 @@ class ComparisonTests(ServeCase):
         put, port, targets = f"PUT {target}", self.ours[node], _LISTS + _LOCAL_READS
         self.history.append(f"{node} {put} {body!r}")
         (other_port,) = set(self.ours.values()) - {port}
-        their_before, our_before = self.their_indexes, indexes(other_port)
+        their_before, our_before = self.their_indexes, indexes(port)
         their = request(self.theirs[node], f"/v1/agent/{target}", "PUT", body)
         sent_s = time.monotonic()
         our = request(port, f"/v1/agent/{target}", "PUT", body)
@@ -289,7 +290,7 @@ class ComparisonTests(ServeCase):
         self.their_lists = lists
 
     def expect_new_indexes(self, port: int, before: dict[str, str]) -> None:
-        """These lists have other indexes at the agent that did not get the request, which ends blocking queries."""
+        """At the agent that did not get the request, these lists have higher indexes than the other gave before."""
 
         def is_stuck(target: str) -> bool:
             separator = "&" if "?" in target else "?"
@@ -298,6 +299,24 @@ class ComparisonTests(ServeCase):
 
         stuck = [target for target, result in zip(before, self.pool.map(is_stuck, before), strict=True) if result]
         self.assertEqual(stuck, [], "\n".join(self.history))
+
+    def expect_waiting(self) -> None:
+        """A client that alternates between the agents comes to wait at both, with one index."""
+
+        def waits(ports: dict[str, int], target: str) -> bool:
+            index, unchanged = "0", 0
+            for node in (*_NODES,) * 4:
+                sent_s, separator = time.monotonic(), "&" if "?" in target else "?"
+                response = request(ports[node], f"/v1/{target}{separator}index={index}&wait=100ms")
+                before, index = index, response.fields["x-consul-index"]
+                unchanged = unchanged + 1 if index == before and time.monotonic() - sent_s >= 0.1 else 0
+                if unchanged == len(ports):
+                    return True
+            return False
+
+        theirs, ours = (list(self.pool.map(partial(waits, ports), _LISTS)) for ports in (self.theirs, self.ours))
+        spinning = [target for target, their, our in zip(_LISTS, theirs, ours, strict=True) if their and not our]
+        self.assertEqual(spinning, [], "\n".join(self.history))
 
     def compare_filters(self) -> None:
         for name, expression in product(_NAMES, _FILTERS):
@@ -312,6 +331,8 @@ class ComparisonTests(ServeCase):
             node = random.choice(list(_NODES))
             services, checks = (request(self.theirs[node], f"/v1/agent/{each}").json for each in ("services", "checks"))
             self.send(*requests.next(services, sorted(checks)), node)
+            if step % 10 == 9:
+                self.expect_waiting()
             if step % 20 == 19:
                 self.compare_filters()
         for node in _NODES:

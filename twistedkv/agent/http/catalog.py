@@ -221,7 +221,9 @@ class _Routes(Resource):
         return _json(request, {"error": f"the paths are {_PATHS}"}, 404)
 
     async def _instances(self, request: Request, selection: _Selection, query: _Query) -> bytes:
-        if query.index == self._index(selection):
+        index, catalog = self._index(selection), self._catalog
+        # An agent that has started later has a higher index for the same list.
+        if query.index == index or max(index, catalog.read_revision) < query.index <= catalog.highest_revision:
             await self._polls.until_changed(selection, query.wait_s)
         request.setHeader(b"Content-Type", b"application/json")
         return self._encoded(selection).body

@@ -111,6 +111,7 @@ class Catalog(PersistentTask):
         self._has_nodes = with_nodes
         self._is_keeping = False  # Whether the catalog is keeping instances whose leases have expired.
         self._revision = 0  # The revision of the latest change.
+        self._read_revision = self._probed_revision = 0
         self._publishing: IDelayedCall | None = None
         self._services: dict[str, _Service] = {}
         self._nodes = _Service()
@@ -171,6 +172,16 @@ class Catalog(PersistentTask):
     def latest_index(self) -> int:
         """A number above 0 that grows with each change of any service. No service has a higher index."""
         return self._index
+
+    @property
+    def read_revision(self) -> int:
+        """The revision at which all services were last read. The catalog does not know what was removed before it."""
+        return self._read_revision
+
+    @property
+    def highest_revision(self) -> int:
+        """The cluster's revision as of about a second ago, or :attr:`latest_index` if that is higher."""
+        return max(self._index, self._revision, self._probed_revision)
 
     @returns_deferred
     async def when_changed(self, service: str = "", *, index: int | None = None) -> bool:
@@ -253,7 +264,7 @@ class Catalog(PersistentTask):
             await each.create()
         self._watch = watch
         self._outages.confirm(ProbeReply(self._channel.reactor.seconds(), self._revision))
-        self.is_loaded = True
+        self.is_loaded, self._read_revision = True, self._revision
         self._publish()
         self._succeeded()
         work = [watch.follow(), self._probe_server(watch), *([] if self._has_statuses else [self._until_permitted()])]
@@ -263,6 +274,7 @@ class Catalog(PersistentTask):
     async def _probe_server(self, watch: MergedWatch) -> None:
         while True:
             reply = await self._probe.next_reply(self._listed)
+            self._probed_revision = reply.revision
             if watch.is_connected:
                 self._outages.confirm(reply)
                 self._entries.expire()

@@ -121,6 +121,14 @@ class HTTPTests(ServedCatalogCase):
         self.add(DB)
         self.assertEqual(len(self.received(waiting)["instances"]), 1)
 
+    def test_long_poll_with_the_index_of_a_later_agent(self) -> None:
+        """It waits, unless the cluster has not reached the index."""
+        self.add(DB)
+        waiting, foreign = (self.send(f"/services/web?index={self.catalog.latest_index + n}") for n in (0, 1))
+        self.assertEqual((self.received(waiting), self.received(foreign)), (None, self.get("/services/web")))
+        self.delete("services/web/d")
+        self.assertEqual(len(self.received(waiting)["instances"]), 3)
+
     def test_long_polls_share_their_work(self) -> None:
         """A change is encoded once for all clients."""
         site = CatalogSite(self.catalog, self.cluster.reactor)

@@ -9,11 +9,15 @@ from twisted.python.failure import Failure
 from tests.support.discovery.memoryagent import NODE, AgentCase
 from tests.support.discovery.statuses import gone, registered
 from tests.support.selection import slow
+from twistedkv.agent.http.consul.catalog.indexes import CATCH_UP_S
 from twistedkv.agent.http.consul.catalog.lists import ListCache, ListFilter, ListKey, ListKind
+from twistedkv.agent.nodes import Node
 from twistedkv.client.discovery import catalog as catalog_module
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import CheckResult, HealthReport, report_key
+from twistedkv.client.kv.txn import Key
+from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import TxnRequest
 from twistedkv.scheduling.slices import at_once
 
@@ -244,19 +248,22 @@ class BlockingTests(ConsulCase):
             self.assertTrue(0 == counts[0] < counts[1] < counts[2] == 40, (text, counts))
             self.assertEqual(self.received(clients[0]).index, index)
 
-    def test_index_of_another_process_is_answered_at_once(self) -> None:
-        """A query with the index of another process is answered at once.
-
-        That holds whether the index is lower or higher, or was reached with as many changes.
-        """
+    def test_foreign_index_is_answered_at_once(self) -> None:
+        """That is an older one, one of release 1.2, also as Lua prints it, and one of another cluster."""
         index = self.get(WEB).index
-        for other in (1, index + 1, 2**64 - 1):
+        for other in (1, 1 << 20, (3 << 20) + 5, "1.048576004e%2B15", "1.048576004e+15", 2**64 - 1):
             self.assertEqual(self.get(f"{WEB}?index={other}").index, index)
-        latest_index = self.catalog.latest_index
+
+    def test_another_list_at_the_same_revision(self) -> None:
+        """After a restore, a revision can stand for another list."""
+        index, latest_index = self.get(WEB).index, self.catalog.latest_index
         self.change(gone(B))
-        self.patch(Catalog, "latest_index", latest_index)  # as after a restore
+        self.patch(Catalog, "latest_index", latest_index)
         self.serve(self.catalog)
-        self.assertEqual(self.hosts(f"{WEB}?index={index}"), [A.host])
+        waiting = self.send(f"{WEB}?index={index}")
+        self.cluster.advance(CATCH_UP_S + 0.01)
+        self.assertEqual(len(self.received(waiting).json), 1)
+        self.assertGreater(self.received(waiting).index, index)
 
     def test_clients_share_a_watch(self) -> None:
         """A shared watch serves the clients that stay, and ends when the last client has left."""
@@ -271,3 +278,55 @@ class BlockingTests(ConsulCase):
         self.send(f"{WEB}?index={self.get(WEB).index}")
         self.connection.connectionLost(Failure(ConnectionDone()))
         self.assertEqual([each.called for each in watches], [True, True])
+
+
+class TwoAgentTests(ConsulCase):
+    """A client alternates between two agents. The second has started later, and each lists its own node."""
+
+    lists = (*LISTS, "catalog/nodes", f"catalog/node/{A.host}", "health/checks/web", "health/service/db")
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.change(registered(DB), gone(DB), registered(A, SICK), TxnRequest(success=[Key("other").put("1")]))
+        self.later, self.first = Catalog(self.channel()), self.site
+        self.run_now(self.later.__aenter__())
+        self.serve(self.later, node=Node("n2", "10.0.0.8"))
+        self.second = self.site
+
+    def tearDown(self) -> None:
+        self.run_now(self.later.__aexit__(None, None, None))
+        super().tearDown()
+
+    def ask(self, site, target: str, index: int = 0) -> StringTransport:
+        self.site = site
+        return self.send(f"{target}?index={index}&wait=2s")
+
+    def indexes(self, site) -> dict[str, int]:
+        return {target: self.received(self.ask(site, target)).index for target in self.lists}
+
+    def test_queries_wait_and_keep_their_index(self) -> None:
+        indexes = self.indexes(self.second)
+        for site in (self.first, self.second):
+            waiting = {target: self.ask(site, target, index) for target, index in indexes.items()}
+            self.cluster.advance(1.9)
+            self.assertEqual([target for target in waiting if waiting[target].value()], [])
+            self.cluster.advance(0.3)
+            self.assertEqual({target: self.received(each).index for target, each in waiting.items()}, indexes)
+
+    def test_change_has_its_revision_at_both(self) -> None:
+        waiting = self.ask(self.first, WEB, self.indexes(self.second)[WEB])
+        self.change(gone(B))
+        indexes = [self.received(waiting).index, self.indexes(self.second)[WEB]]
+        self.assertEqual(indexes[0], indexes[1])
+        self.assertEqual(indexes[0] // 1000, self.call(TXN, TxnRequest()).header.revision)
+
+    def test_agent_that_lags_returns_no_older_list(self) -> None:
+        held = self.patch(self.catalog, "_publish", lambda: None)
+        self.change(gone(B))
+        waiting = self.ask(self.first, WEB, self.indexes(self.second)[WEB])
+        held.restore()
+        self.catalog._publish()
+        self.cluster.advance(1)
+        self.assertEqual(waiting.value(), b"")
+        self.change(gone(A))
+        self.assertEqual(self.received(waiting).json, [])

@@ -21,9 +21,9 @@ from twisted.web.http_headers import Headers
 from twisted.web.resource import Resource
 from twisted.web.server import Request
 
-from twistedkv.agent.http.blocking import BlockingQueries
 from twistedkv.agent.http.consul.access import refusal
 from twistedkv.agent.http.consul.catalog.filters import Subject, parse_filter
+from twistedkv.agent.http.consul.catalog.indexes import ListIndexes
 from twistedkv.agent.http.consul.catalog.lists import ANY_STATE, ListCache, ListFilter, ListKey, ListKind, indented
 from twistedkv.agent.http.consul.catalog.records import agent, member, node_id
 from twistedkv.agent.http.consul.keys.exposed import ExposedKeys
@@ -124,7 +124,7 @@ class ConsulAPI(Resource):
         self._keys = None if settings.keys is None else KeyRoutes(settings.keys)
         self._sessions = None if settings.sessions is None else SessionRoutes(settings.sessions)
         self._lists = ListCache(catalog, self._datacenter, self._node)
-        self._queries = BlockingQueries[ListKey](catalog, clock, lambda list_key: self._lists.get(list_key).index)
+        self._indexes = ListIndexes(catalog, clock, self._lists.version)
         self._next_report_s = 0.0
         self._random = Random()
 
@@ -321,13 +321,9 @@ class ConsulAPI(Resource):
             list_key = ListKey(list_key.kind, self._node_named(list_key.name))
         self._check_loaded()
         self._checked_age_s(query)
-        # Unlike Consul, this does not wait for a higher index than the list has: that is from another process.
-        if query.index == self._lists.get(list_key).index:
-            await self._queries.until_changed(list_key, self._wait_s(query))
-        state = self._lists.get(list_key)
-        self._describe(request, query, state.index)
+        self._describe(request, query, await self._indexes.next_index(list_key, query.index, self._wait_s(query)))
         request.setHeader(b"X-Consul-Effective-Consistency", b"stale")  # No list is confirmed by the leader.
-        steps = state.body(list_filter)
+        steps = self._lists.get(list_key).body(list_filter)
         return at_once(steps) if list_filter.expression is None else await self._slicer.run(steps)
 
     def _node_named(self, text: str) -> str:

@@ -1,11 +1,7 @@
-"""The lists of Consul's API, each encoded once for each of its changes, and their indexes.
+"""The lists of Consul's API, each encoded once for each of its changes, and their versions.
 
-An index changes whenever Consul's would, which can be without a change of the list. For example, Spring looks for new
+A version changes whenever Consul's index would, even without a change of the list. For example, Spring looks for new
 instances when the index of ``catalog/services`` changes, although that list has only names and tags.
-
-The upper bits of an index are an index of the catalog, so an index grows. The lower bits are a checksum of the
-list. Another process, or this one before a restart, may have reached the same count with another list; without the
-checksum, its clients would take their outdated list for the current one.
 """
 
 from __future__ import annotations
@@ -16,12 +12,12 @@ from enum import Enum, auto
 from functools import partial
 from itertools import chain
 from typing import Final, assert_never
-from zlib import crc32
 
 import orjson
 from sortedcontainers import SortedDict
 
 from twistedkv.agent.http.consul.catalog.filters import FilterExpression
+from twistedkv.agent.http.consul.catalog.indexes import Checksums, ListVersion
 from twistedkv.agent.http.consul.catalog.records import (
     EncodedElement,
     InstanceRecord,
@@ -39,8 +35,7 @@ from twistedkv.scheduling.slices import Steps
 MAX_FILTERS: Final = 16  # At most this many filtered bodies are cached for one list.
 ANY_STATE: Final = "any"
 
-# The number of distinct checksums. With it, an index fits JavaScript's numbers for eight billion revisions.
-_CHECKSUMS: Final = 1 << 20
+_NO_CHECKSUMS: Final = Checksums(0, 0)
 
 _Encoder = Callable[[Sequence[EncodedElement]], bytes]
 
@@ -85,20 +80,20 @@ class ListFilter:
 
 
 class ListState:
-    """The content and the index of a list at one time."""
+    """The content of a list at one time."""
 
-    def __init__(self, elements: Sequence[EncodedElement], encode: _Encoder, count: int) -> None:
+    def __init__(self, elements: Sequence[EncodedElement], encode: _Encoder, version: ListVersion) -> None:
         self.elements = elements
-        self.count = count
+        self.version = version
         self._encode = encode
-        whole = encode(elements)
-        self._bodies = {ListFilter(): whole}
-        self.index = count * _CHECKSUMS + crc32(whole) % _CHECKSUMS
+        self._bodies: dict[ListFilter, bytes] = {}
 
     def body(self, list_filter: ListFilter) -> Steps[bytes]:
         """The JSON of the selected elements. Only an expression takes several slices. Raises ConsulRequestError."""
         if list_filter not in self._bodies:
-            elements = [element for element in self.elements if list_filter.tags <= element.tags]
+            elements = list(self.elements)
+            if list_filter.tags:
+                elements = [element for element in elements if list_filter.tags <= element.tags]
             if list_filter.only_passing:
                 elements = [element for element in elements if element.status == PASSING]
             if list_filter.expression is not None:
@@ -121,7 +116,7 @@ class _Service:
     """The instances of a service, in the order of their nodes and IDs."""
 
     def __init__(self) -> None:
-        self.count = 0  # The catalog's index at the last change.
+        self.version = ListVersion()
         self.records: dict[tuple[str, str, str], InstanceRecord] = SortedDict()
         self.in_services: EncodedElement | None = None  # This is None after a change, until it is needed.
 
@@ -137,9 +132,10 @@ class ListCache:
         self.directory = NodeDirectory(own)
         self._catalog = catalog
         self._datacenter = datacenter
-        # The catalog's index at the last change of anything, of an instance apart from its health, and of a node.
-        self._count = self._services_count = self._nodes_count = 1
-        self._extinction_count = 0  # The catalog's index when a service last lost all its instances.
+        # The versions of everything, of the instances apart from their health, and of the nodes apart from theirs.
+        self._version = self._services_version = self._nodes_version = ListVersion()
+        self._extinction_revision = 0  # When a service last lost all its instances.
+        self._node_checksums: dict[str, Checksums] = {}
         self._records: dict[InstanceIdentity, InstanceRecord] = {}
         self._services: dict[str, _Service] = SortedDict()
         self._nodes: dict[str, EncodedElement] = SortedDict({own.name: self._node_element(own)})
@@ -149,77 +145,82 @@ class ListCache:
         catalog.subscribe(self._update)
 
     def get(self, list_key: ListKey) -> ListState:
-        """The current state of a list. Its index is above 0, and grows when the list changes."""
-        count, state = self._count_of(list_key), self._states.get(list_key)
-        if state is None or state.count != count:
-            state = ListState(self._elements(list_key), self._encoder(list_key), count)
+        """The current state of a list."""
+        version, state = self.version(list_key), self._states.get(list_key)
+        if state is None or state.version != version:
+            state = ListState(self._elements(list_key), self._encoder(list_key), version)
             if state.elements:  # Clients choose the names, so nothing is cached for an unknown one.
                 self._states[list_key] = state
         return state
 
-    def _count_of(self, list_key: ListKey) -> int:
+    def version(self, list_key: ListKey) -> ListVersion:
+        """The current version of a list. Its revision grows when the list changes."""
+        services, nodes = self._services_version, self._nodes_version
         match list_key.kind:
             case ListKind.SERVICES | ListKind.FILTERED_SERVICES:
-                return self._services_count
+                return services
             case ListKind.NODES:
-                return self._nodes_count
+                return nodes
             case ListKind.NODE | ListKind.NODE_SERVICES:
-                return max(self._services_count, self._nodes_count)
+                return ListVersion(max(services.revision, nodes.revision), services.checksum + nodes.checksum)
             case ListKind.CATALOG | ListKind.HEALTH:
                 service = self._services.get(list_key.name)
-                return (self._extinction_count or self._count) if service is None else service.count
-        return self._count
+                return service.version if service else ListVersion(self._extinction_revision or self._version.revision)
+        return self._version
 
     # --- changes -----------------------------------------------------------------------------------------------------
 
     def _update(self, changes: StatusChanges) -> None:
-        count = self._catalog.latest_index
-        if self._count == 1:  # This keeps a restart from lowering an index.
-            self._count = self._services_count = self._nodes_count = count
+        revision = self._catalog.latest_index
         for identity, status in changes.items():
             if identity.service:
-                self._update_instance(identity, status if status and is_shown(status) else None, count)
+                self._update_instance(identity, status if status and is_shown(status) else None, revision)
         for name in self.directory.update(changes):
-            self._count = count
-            self._update_node(name, count)
+            self._update_node(name, revision)
 
-    def _update_instance(self, identity: InstanceIdentity, status: Status | None, count: int) -> None:
+    def _update_instance(self, identity: InstanceIdentity, status: Status | None, revision: int) -> None:
         before = self._records.get(identity)
         previous = before.status if before else None
         known = status or previous
         if known is None or status == previous:
             return
         service = self._services.setdefault(identity.service, _Service())
-        service.count, position = count, (node_name(known.instance), identity.id, identity.address)
+        record = InstanceRecord(status, self._datacenter, revision, before) if status else None
+        old, new = (each.checksums if each else _NO_CHECKSUMS for each in (before, record))
+        service.version = service.version.changed(revision, new.with_health - old.with_health)
+        self._version = self._version.changed(revision, new.with_health - old.with_health)
         if status is None or previous is None or status.instance != previous.instance:
-            self._services_count, service.in_services = count, None
-        if status is not None:
-            self._records[identity] = service.records[position] = InstanceRecord(
-                status, self._datacenter, count, before
-            )
+            self._services_version = self._services_version.changed(revision, new.definition - old.definition)
+            service.in_services = None
+        position = (node_name(known.instance), identity.id, identity.address)
+        if record is not None:
+            self._records[identity] = service.records[position] = record
             return
         del self._records[identity], service.records[position]
         if not service.records:
             del self._services[identity.service]
-            self._extinction_count = count
+            self._extinction_revision = revision
             self._drop(identity.service, ListKind.CATALOG, ListKind.HEALTH, ListKind.SERVICE_CHECKS)
 
-    def _update_node(self, name: str, count: int) -> None:
+    def _update_node(self, name: str, revision: int) -> None:
         self._node_checks.pop(name, None)
         node = self.directory.nodes.get(name)
+        old, new = self._node_checksums.pop(name, _NO_CHECKSUMS), _NO_CHECKSUMS
+        if node is not None and self.directory.identities(name):  # Otherwise, only this agent lists the node.
+            new = self._node_checksums[name] = Checksums.of(name, node.is_down)
+        self._version = self._version.changed(revision, new.with_health - old.with_health)
         if node is not None and node.maintenance is not None:
             self._in_maintenance.add(name)
         elif name in self._in_maintenance:  # In Consul, removing a check of a node counts as a change of the services.
             self._in_maintenance.remove(name)
-            self._services_count = count
+            self._services_version = self._services_version.changed(revision)
+        before = self._nodes.pop(name, None)
         if node is None:
-            if self._nodes.pop(name, None) is not None:
-                self._nodes_count = count
             self._drop(name, ListKind.NODE, ListKind.NODE_SERVICES, ListKind.NODE_CHECKS)
-            return
-        element = self._node_element(node)
-        if name not in self._nodes or self._nodes[name].encoded != element.encoded:
-            self._nodes[name], self._nodes_count = element, count
+        else:
+            self._nodes[name] = self._node_element(node)
+        if new.definition != old.definition or (before and node and before.encoded != self._nodes[name].encoded):
+            self._nodes_version = self._nodes_version.changed(revision, new.definition - old.definition)
 
     def _node_element(self, node: Node) -> EncodedElement:
         return EncodedElement(orjson.dumps(node_fields(node, self._datacenter)), node.name)

@@ -12,6 +12,7 @@ from uuid import NAMESPACE_DNS, uuid5
 import orjson
 
 from twistedkv import __version__
+from twistedkv.agent.http.consul.catalog.indexes import Checksums
 from twistedkv.agent.http.consul.registration.definitions import CRITICAL, PASSING, status_of
 from twistedkv.agent.http.consul.registration.details import SERVICE_MAINTENANCE, CheckLabel, ServiceDetails
 from twistedkv.agent.nodes import NODE_MAINTENANCE, Node, node_name
@@ -97,6 +98,14 @@ class InstanceRecord:
     def name(self) -> str:
         """The name of the service, with the capitals that it was registered with."""
         return self.service.details.name
+
+    @cached_property
+    def checksums(self) -> Checksums:
+        """The instance's part in the checksums of lists."""
+        instance, status = self._instance, self.status
+        definition = (instance.service, instance.address, instance.tags, instance.meta, instance.weight)
+        results = [(check.name, status_of(check), check.output) for check in status.checks]
+        return Checksums.of((definition, instance.consul), (status.state.value, status.output, results))
 
     @cached_property
     def in_health(self) -> EncodedElement:
