@@ -25,8 +25,10 @@ class Node:
     """A machine.
 
     Attributes:
+        name: in lower case, as it is in keys and permissions.
         address: an IP address or a host name.
         maintenance: the reason, which may be empty; None unless the node is in maintenance.
+        spelling: the name with its capitals, if it has any.
     """
 
     name: str
@@ -34,6 +36,7 @@ class Node:
     has_agent: bool = True
     is_down: bool = False
     maintenance: str | None = None
+    spelling: str = ""
 
     @classmethod
     def of(cls, status: Status) -> Node:
@@ -42,11 +45,22 @@ class Node:
         address = _valid_host(str(instance.consul.get("NodeAddress") or "")) if instance.node else ""
         reasons = (check.output for check in status.checks if check.name == NODE_MAINTENANCE)
         maintenance = None if status.state is State.PASSING else next(reasons, None)
-        return cls(node_name(instance), address or instance.host, bool(instance.node), status.is_node_down, maintenance)
+        name, has_agent = node_name(instance), bool(instance.node)
+        return cls(name, address or instance.host, has_agent, status.is_node_down, maintenance, _spelling(instance))
+
+    @classmethod
+    def named(cls, name: str, address: str) -> Node:
+        """An agent's own node, whose name may have capitals."""
+        return cls(name.lower(), address, spelling="" if name == name.lower() else name)
+
+    @property
+    def shown_name(self) -> str:
+        """The name in Consul's API."""
+        return self.spelling or self.name
 
     def fields(self) -> dict[str, str]:
         """The fields of :attr:`Instance.consul` that assign an instance to this node."""
-        return {"Node": self.name, "NodeAddress": self.address}
+        return {"Node": self.name, "NodeAddress": self.address} | ({"NodeName": self.spelling} if self.spelling else {})
 
 
 class NodeDirectory:
@@ -95,7 +109,7 @@ class NodeDirectory:
 
 def default_node() -> str:
     """The name of the agent's node, unless it is given one."""
-    return socket.gethostname().lower()
+    return socket.gethostname()
 
 
 def node_name(instance: Instance) -> str:
@@ -103,9 +117,19 @@ def node_name(instance: Instance) -> str:
     return instance.node or instance.host
 
 
+def shown_node_name(instance: Instance) -> str:
+    """The name of an instance's node in Consul's API."""
+    return _spelling(instance) or node_name(instance)
+
+
 def is_shown(status: Status) -> bool:
     """Whether Consul would know the instance. One that is leaving or has left counts as deregistered."""
     return status.is_registered and status.state is not State.LEAVING
+
+
+def _spelling(instance: Instance) -> str:
+    name = str(instance.consul.get("NodeName", ""))
+    return name if name.lower() == instance.node else ""
 
 
 def _precedence(status: Status) -> tuple[bool, bool, bool]:

@@ -19,5 +19,7 @@ class PageTests(DocumentationCase):
         self.run_block(Block("", "sh", "twistedkv --data-dir=data\n"))
         self.run_page(page.replace("consul kv export", export))
         self.assertEqual({key: request(port, f"/v1/kv/{key}?raw").body for key in VALUES}, VALUES)
+        external = {each["ServiceAddress"] for each in request(port, "/v1/catalog/service/db").json}
+        self.assertEqual(external, {"192.0.2.7", "192.0.2.8"})
         flags = {each["Key"]: each["Flags"] for each in request(port, "/v1/kv/config/?recurse").json}
         self.assertEqual({key: flags[key] for key in VALUES}, {key: len(value) for key, value in VALUES.items()})

@@ -90,7 +90,7 @@ def _datacenter(_: click.Context, __: click.Parameter, name: str) -> str:
 def _node(_: click.Context, __: click.Parameter, name: str | None) -> str | None:
     if name is not None and not re.fullmatch(r"[A-Za-z0-9_.-]+", name):
         raise click.BadParameter(f"{name!r} cannot be a node; use letters, digits, _, - and dots")
-    return name and name.lower()
+    return name
 
 
 def _host(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
@@ -216,7 +216,7 @@ async def serve(
     _check_http_options(http, http_options)
     reactor, catalog, limits = channel.reactor, Catalog(channel, with_nodes=True), reserve_descriptors()
     own_address = http_options.advertise_address or next(iter(own_addresses("0.0.0.0")), "127.0.0.1")
-    node, datacenter = Node(http_options.node or default_node(), own_address), datacenter.lower()
+    node, datacenter = Node.named(http_options.node or default_node(), own_address), datacenter.lower()
     retention_s = DEFAULT_RETENTION_S if http_options.forget_after is None else http_options.forget_after
     registry = AgentRegistry(channel, catalog, node, retention_s) if http_options.consul_register else None
     keys = ExposedKeys(channel, http_options.consul_kv) if http_options.consul_kv else None

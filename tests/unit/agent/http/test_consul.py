@@ -118,6 +118,10 @@ class ListTests(ConsulCase):
         self.assertEqual([self.get(each, method="PUT").status for each in (WEB, "agent/self")], [405, 405])
         self.assertEqual([self.get(each).status for each in ("health/service/", "health/state/sick")], [400, 400])
 
+    def test_writes_to_the_catalog_name_the_alternative(self) -> None:
+        for route in ("register", "deregister"):
+            self.assertIn(f"/v1/agent/service/{route}".encode(), self.get(f"catalog/{route}", method="PUT").body)
+
     def test_status(self) -> None:
         """The address at which it was asked is the leader and the only peer. Without a cluster, there is no leader."""
         own = StringTransport().getHost()

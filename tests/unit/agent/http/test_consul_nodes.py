@@ -1,6 +1,7 @@
 """Nodes, the instances that share an address, and dead machines. tests/system/cli/test_consul_nodes.py has Consul."""
 
 import json
+from urllib.parse import quote
 
 from tests.support.discovery.memoryagent import NODE
 from tests.support.discovery.registeringagent import PASSING, TTL, WEB, RegistrationCase
@@ -31,6 +32,48 @@ class NodeCase(RegistrationCase):
 
     def nodes(self):
         return {each["Node"]: each["Address"] for each in self.get("catalog/nodes").json}
+
+
+class NodeNameTests(NodeCase):
+    def setUp(self):
+        super().setUp()
+        self.start(Node.named("WEB-01", "10.0.0.2"))
+        self.serve(self.catalog, node=self.registry.node, registry=self.registry)
+        self.register(Check=PASSING)
+
+    def members(self, expression):
+        return [each["Name"] for each in self.get(f"agent/members?filter={quote(expression)}").json]
+
+    def test_capitals_are_shown_by_each_agent(self):
+        self.tell("maintenance?enable=true")
+        self.assertEqual(self.get("agent/self").json["Config"]["NodeName"], "WEB-01")
+        self.assertEqual({each["Node"] for each in self.get("agent/checks").json.values()}, {"WEB-01"})
+        self.use(self.first)
+        self.assertEqual((list(self.nodes()), self.listed("")), (["n1", "WEB-01"], [("WEB-01", "a")]))
+        for name in ("WEB-01", "web-01"):
+            self.assertEqual({node for node, _, _ in self.checks(f"node/{name}")}, {"WEB-01"})
+
+    def test_filters_find_either_case(self):
+        for name in ("WEB-01", "web-01"):
+            for operator, count in (("==", 1), ("!=", 0), ("contains", 1), ("matches", 1), ("not matches", 0)):
+                for selector in ("Node.Node", "Checks.Node"):
+                    expression = f'{selector} {operator} "{name}"'
+                    self.assertEqual(len(self.listed(f"?filter={quote(expression)}")), count, expression)
+
+    def test_case_does_not_change_the_node(self):
+        """Release 1.2 has stored its keys under the name in lower case."""
+        keys = list(self.keys("consul/"))
+        self.kill()
+        self.start(Node.named("web-01", "10.0.0.2"))
+        self.assertEqual((self.listed(), list(self.keys("consul/"))), ([("web-01", "a")], keys))
+
+    def test_members_are_filtered(self):
+        self.assertEqual(self.members('Name == "web-01"'), ["WEB-01"])
+        self.assertEqual(self.members('Tags.dc == dc1 and Status == 1 and Addr != "10.0.0.2"'), ["n1"])
+
+    def test_invalid_filter_of_members_is_logged(self):
+        self.said.clear()
+        self.assertEqual((self.members("Colour == red"), len(self.said)), (["n1", "WEB-01"], 1))
 
 
 class SharedAddressTests(NodeCase):

@@ -25,7 +25,7 @@ from twistedkv.agent.http.consul.access import refusal
 from twistedkv.agent.http.consul.catalog.filters import Subject, parse_filter
 from twistedkv.agent.http.consul.catalog.indexes import ListIndexes
 from twistedkv.agent.http.consul.catalog.lists import ANY_STATE, ListCache, ListFilter, ListKey, ListKind, indented
-from twistedkv.agent.http.consul.catalog.records import agent, member, node_id
+from twistedkv.agent.http.consul.catalog.records import EncodedElement, agent, member, node_id
 from twistedkv.agent.http.consul.keys.exposed import ExposedKeys
 from twistedkv.agent.http.consul.keys.routes import KeyRoutes
 from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
@@ -82,6 +82,11 @@ _ONLY_THESE: Final = (
     "/v1/health/, and of /v1/agent/self, /v1/agent/members and /v1/status/; with --consul-register, the routes for "
     "registration; and with --consul-kv, /v1/kv/, /v1/txn and /v1/session/. `tkv help consul` lists them."
 )
+_CATALOG_IS_READ_ONLY: Final = (
+    "This is twistedkv. Instead of writing to the catalog, use /v1/agent/service/register and "
+    "/v1/agent/service/deregister/ID. For an external service, set Address to its host. "
+    "`tkv help from-consul` has an example."
+)
 _REGISTRATION_IS_OFF: Final = "This is twistedkv. To register services, start tkv service serve with --consul-register."
 _KEYS_ARE_OFF: Final = "This is twistedkv. For keys and sessions, start tkv service serve with --consul-kv PREFIX."
 
@@ -102,7 +107,7 @@ class ConsulSettings:
     registry: AgentRegistry | None = None
     token: str = field(default="", repr=False)
     keys: ExposedKeys | None = None
-    node: Node = field(default_factory=lambda: Node(default_node(), "127.0.0.1"))
+    node: Node = field(default_factory=lambda: Node.named(default_node(), "127.0.0.1"))
     sessions: ClusterSessions | None = None
 
 
@@ -149,17 +154,17 @@ class ConsulAPI(Resource):
 
     def _error(self, request: Request, error: ConsulRequestError) -> bytes:
         if request.method in _WRITES or error.status == HTTPStatus.FORBIDDEN:
-            self._report(request, error)
+            self._report("rejected", request, error)
         request.setResponseCode(error.status)
         request.setHeader(b"Content-Type", b"text/plain; charset=utf-8")
         return f"{error}\n".encode()
 
-    def _report(self, request: Request, error: ConsulRequestError) -> None:
-        """Log a rejection, because Spring Cloud Consul 5 does not. The query is left out, as it may be a token."""
+    def _report(self, action: str, request: Request, error: ConsulRequestError) -> None:
+        """Log an error, because Spring Cloud Consul 5 does not. The query is left out, as it may be a token."""
         if self._clock.seconds() >= self._next_report_s:
             self._next_report_s = self._clock.seconds() + _REPORT_INTERVAL_S
             path = request.path.decode(errors="replace")
-            say(f"rejected {request.method.decode()} {path[:_LOGGED_LENGTH]}: {str(error)[:_LOGGED_LENGTH]}")
+            say(f"{action} {request.method.decode()} {path[:_LOGGED_LENGTH]}: {str(error)[:_LOGGED_LENGTH]}")
 
     async def _body(self, request: Request) -> bytes:
         segments: list[bytes] = (request.postpath or [])[1:]
@@ -179,6 +184,8 @@ class ConsulAPI(Resource):
         query = _query(request)
         if list_key is not None:
             return await self._list(request, list_key, query)
+        if path == _MEMBERS:
+            return _encoded(await self._members(request, query), query)
         return _encoded(self._about(request, path, query), query)
 
     def _about(self, request: Request, path: Sequence[str], query: ConsulQuery) -> object:
@@ -187,11 +194,18 @@ class ConsulAPI(Resource):
             return agent(self._node, self._datacenter)
         if path == _DATACENTERS:
             return [self._datacenter]
-        if path != _MEMBERS:
-            return self._status(request, path, query)
+        return self._status(request, path, query)
+
+    async def _members(self, request: Request, query: ConsulQuery) -> object:
         self._check_loaded()
         nodes = () if query.text("wan") else sorted(self._lists.directory.nodes.items())
-        return [member(node, self._datacenter) for _, node in nodes if node.has_agent]
+        members = [EncodedElement(orjson.dumps(member(node, self._datacenter))) for _, node in nodes if node.has_agent]
+        try:
+            if expression := parse_filter(query.text("filter"), Subject.MEMBER):
+                members = await self._slicer.run(expression.select(members))
+        except ConsulRequestError as error:  # Release 1.2 accepted any filter here.
+            self._report("ignored the filter of", request, error)
+        return [orjson.Fragment(each.encoded) for each in members]
 
     async def _agent_route(self, request: Request, path: Sequence[str]) -> bytes:
         if self._agent is None:
@@ -415,6 +429,8 @@ def _list_key(path: Sequence[str]) -> ListKey:
             return ListKey(ListKind.SERVICES)
         case ["catalog", "nodes"]:
             return ListKey(ListKind.NODES)
+        case ["catalog", "register" | "deregister"]:
+            raise ConsulRequestError(_CATALOG_IS_READ_ONLY, HTTPStatus.NOT_IMPLEMENTED)
         case [api, route, name] if (api, route) in _NAMED_LISTS:
             return ListKey(_NAMED_LISTS[api, route], name.lower())
         case [api, route] if (api, route) in _NAMED_LISTS:

@@ -52,7 +52,8 @@ _BOOLEANS: Final = dict.fromkeys(("1", "t", "true"), True) | dict.fromkeys(("0",
 # A schema is a type, an object's schemas by field, or a list with the schema of its objects. A map has only _ANY_KEY.
 _ANY_KEY: Final = ""
 _TEXTS: Final = {_ANY_KEY: str}
-_NODE: Final = dict.fromkeys(("ID", "Node", "Address", "Datacenter"), str) | {"TaggedAddresses": _TEXTS}
+_NODE_NAME: Final = "node name"  # A text that is found with or without its capitals.
+_NODE: Final = dict.fromkeys(("ID", "Address", "Datacenter"), str) | {"Node": _NODE_NAME, "TaggedAddresses": _TEXTS}
 _SERVICE: Final = dict.fromkeys(("Kind", "ID", "Address"), str) | {
     "Port": int,
     "Tags": list,
@@ -63,8 +64,8 @@ _SERVICE: Final = dict.fromkeys(("Kind", "ID", "Address"), str) | {
     "Connect": {"Native": bool},
     "Proxy": {"DestinationServiceName": str, "DestinationServiceID": str},
 }
-_CHECK_TEXTS: Final = ("Node", "CheckID", "Name", "Status", "Notes", "Output", "ServiceID", "ServiceName", "Type")
-_CHECK: Final = dict.fromkeys(_CHECK_TEXTS, str) | {"ServiceTags": list}
+_CHECK_TEXTS: Final = ("CheckID", "Name", "Status", "Notes", "Output", "ServiceID", "ServiceName", "Type")
+_CHECK: Final = dict.fromkeys(_CHECK_TEXTS, str) | {"Node": _NODE_NAME, "ServiceTags": list}
 
 
 class Subject(Enum):
@@ -73,6 +74,7 @@ class Subject(Enum):
     NODE = _NODE | {"Meta": _TEXTS}
     SERVICE = _SERVICE | {"Service": str}
     CHECK = _CHECK
+    MEMBER = {"Name": _NODE_NAME, "Addr": str, "Port": int, "Tags": _TEXTS, "Status": int}
     CATALOG = _NODE | {"NodeMeta": _TEXTS, "ServiceName": str} | {f"Service{name}": _SERVICE[name] for name in _SERVICE}
     HEALTH = {"Node": NODE, "Service": SERVICE, "Checks": [CHECK]}
 
@@ -209,6 +211,9 @@ class _Parser:
 
     def _test(self, schema: Any, operator: str, value: str, selector: str) -> _Test:
         """The test of a field, which is None if an element lacks it."""
+        if schema is _NODE_NAME:
+            test = self._test(str, operator, value if operator == "matches" else value.lower(), selector)
+            return lambda found, evaluation: any(test(name, evaluation) for name in {found, (found or "").lower()})
         is_searchable = schema in (str, list) or (isinstance(schema, dict) and _ANY_KEY in schema)
         if operator in ("==", "!=") and schema in (str, int, bool):
             expected = _converted(value, schema)

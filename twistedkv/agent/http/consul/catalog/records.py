@@ -15,7 +15,7 @@ from twistedkv import __version__
 from twistedkv.agent.http.consul.catalog.indexes import Checksums
 from twistedkv.agent.http.consul.registration.definitions import CRITICAL, PASSING, status_of
 from twistedkv.agent.http.consul.registration.details import SERVICE_MAINTENANCE, CheckLabel, ServiceDetails
-from twistedkv.agent.nodes import NODE_MAINTENANCE, Node, node_name
+from twistedkv.agent.nodes import NODE_MAINTENANCE, Node, node_name, shown_node_name
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import CheckResult, State, Status
 
@@ -64,13 +64,13 @@ class ServiceRecord:
     def check(self, check_id: str, result: CheckResult) -> Fields:
         """Return the fields of one of the instance's checks."""
         label = self.details.checks.get(check_id) or CheckLabel(result.name)
-        check = _check(node_name(self.instance), check_id, label.name, status_of(result))
+        check = _check(shown_node_name(self.instance), check_id, label.name, status_of(result))
         return check | {"Notes": label.notes, "Output": result.output, "Type": label.kind} | self.owner()
 
     def maintenance_check(self, reason: str) -> Fields:
         """Return the fields of the check that the instance has while it is disabled."""
         check_id = SERVICE_MAINTENANCE + self.details.id
-        check = _check(node_name(self.instance), check_id, "Service Maintenance Mode", CRITICAL)
+        check = _check(shown_node_name(self.instance), check_id, "Service Maintenance Mode", CRITICAL)
         return check | {"Notes": reason or _NO_REASON.format("service"), "Type": "maintenance"} | self.owner()
 
     def owner(self) -> Fields:
@@ -174,10 +174,10 @@ def node_maintenance_check(node: str, reason: str) -> Fields:
 
 def node_checks(node: Node) -> list[Fields]:
     """The checks of a node itself."""
-    serf = _check(node.name, "serfHealth", "Serf Health Status", CRITICAL if node.is_down else PASSING)
+    serf = _check(node.shown_name, "serfHealth", "Serf Health Status", CRITICAL if node.is_down else PASSING)
     if node.has_agent:
         serf["Output"] = "Agent not live or unreachable" if node.is_down else "Agent alive and reachable"
-    checks = [] if node.maintenance is None else [node_maintenance_check(node.name, node.maintenance)]
+    checks = [] if node.maintenance is None else [node_maintenance_check(node.shown_name, node.maintenance)]
     return [check | _NODE_INDEXES for check in (*checks, serf)]
 
 
@@ -185,7 +185,7 @@ def node_fields(node: Node, datacenter: str) -> Fields:
     """A node, as ``/v1/catalog/nodes`` lists it."""
     return {
         "ID": node_id(node.name),
-        "Node": node.name,
+        "Node": node.shown_name,
         "Address": node.address,
         "Datacenter": datacenter,
         "TaggedAddresses": dict.fromkeys(["lan", "wan", *_address_tags(node.address)], node.address),
@@ -197,7 +197,7 @@ def member(node: Node, datacenter: str) -> Fields:
     """A node, as ``/v1/agent/members`` lists it. There is no gossip, so it has no port."""
     tags = {"dc": datacenter, "role": "node", "id": node_id(node.name), "build": f"{_API_VERSION}:", "vsn": "2"}
     return {
-        "Name": node.name,
+        "Name": node.shown_name,
         "Addr": node.address,
         "Port": 0,
         "Tags": tags,
@@ -210,7 +210,7 @@ def agent(node: Node, datacenter: str) -> Fields:
     config = {
         "Datacenter": datacenter,
         "PrimaryDatacenter": datacenter,
-        "NodeName": node.name,
+        "NodeName": node.shown_name,
         "NodeID": node_id(node.name),
         "Revision": f"twistedkv {__version__}",
         "Server": False,

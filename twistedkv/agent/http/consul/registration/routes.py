@@ -188,7 +188,7 @@ class AgentRoutes:
 
     def _node_checks(self) -> list[Fields]:
         reason = self._registry.node_maintenance
-        return [] if reason is None else [node_maintenance_check(self._registry.node.name, reason)]
+        return [] if reason is None else [node_maintenance_check(self._registry.node.shown_name, reason)]
 
 
 def _worst(statuses: Sequence[str]) -> str:
