@@ -122,6 +122,10 @@ class ListTests(ConsulCase):
         for route in ("register", "deregister"):
             self.assertIn(f"/v1/agent/service/{route}".encode(), self.get(f"catalog/{route}", method="PUT").body)
 
+    def test_version_suffices_for_nomad(self) -> None:
+        version = self.get("agent/self").json["Config"]["Version"]
+        self.assertGreaterEqual(tuple(map(int, version.split("."))), (1, 8, 0))
+
     def test_status(self) -> None:
         """The address at which it was asked is the leader and the only peer. Without a cluster, there is no leader."""
         own = StringTransport().getHost()

@@ -19,7 +19,8 @@ from twistedkv.agent.nodes import NODE_MAINTENANCE, Node, node_name, shown_node_
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import CheckResult, State, Status
 
-_API_VERSION: Final = "1.7.3"  # The release of Consul that the tests compare with.
+# The lowest version on which Nomad places services. A higher one would make clients expect more of the API.
+_API_VERSION: Final = "1.8.0"
 _OWN_CHECK: Final = "Registration"
 _NO_REASON: Final = "Maintenance mode is enabled for this {}."
 _NODE_INDEXES: Final = {"CreateIndex": 1, "ModifyIndex": 1}  # Nodes and their checks do not record when they changed.
