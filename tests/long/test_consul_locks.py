@@ -16,6 +16,7 @@ from threading import Event
 from typing import Final
 
 from tests.support.clients.twistedkvctl import environment_at
+from tests.support.released.program import EarlierTkv
 from tests.support.servers import production
 from tests.support.servers.cluster import until
 from tests.support.servers.clustercase import ClusterCase
@@ -131,11 +132,13 @@ class CounterTests(ClusterCase):
         environment = environment_at(self.directory, self.cluster.members[0]) | {"ETCDCTL_ENDPOINTS": endpoints}
         options = (f"--http={HOST}:{port}", "--consul-kv=app/", f"--node=n{port}")
         with (self.directory / f"{port}.log").open("ab") as log:
-            command = [sys.executable, "-m", "twistedkv.cli", "service", "serve", *options]
-            agent = self.agents[port] = subprocess.Popen(command, env=environment, stderr=log)
+            agent = self.agents[port] = self.launch(port, ["service", "serve", *options], environment, log)
         self.addCleanup(agent.wait)
         self.addCleanup(agent.kill)
         until("the agent answers", lambda: request(port, _LOCK).status in (200, 404))
+
+    def launch(self, port, arguments, environment, log) -> subprocess.Popen[bytes]:
+        return subprocess.Popen([sys.executable, "-m", "twistedkv.cli", *arguments], env=environment, stderr=log)
 
     def expect_progress(self) -> None:
         count = len(self.record.written)
@@ -192,3 +195,13 @@ class CounterTests(ClusterCase):
         self.assertEqual((overlaps, sorted(record.written)), ([], sorted(set(record.written))))
         self.assertLessEqual(set(range(1, counter + 1)), {*record.written, *record.unacknowledged})
         self.assertLessEqual(max(record.written), counter)
+
+
+class MixedCounterTests(CounterTests):
+    """One of the agents runs release 1.2."""
+
+    def launch(self, port, arguments, environment, log) -> subprocess.Popen[bytes]:
+        if port != min(self.relays):
+            return super().launch(port, arguments, environment, log)
+        streams = (subprocess.DEVNULL, log.fileno(), log.fileno())
+        return EarlierTkv("1.2.0").start(arguments, environment, self.directory, streams)
