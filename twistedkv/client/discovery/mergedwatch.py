@@ -30,6 +30,7 @@ class MergedWatch:
         revision: the events begin after this one.
         on_events: gets the events of one or more whole revisions.
         is_quiet: do not log outages, because another watch does.
+        on_progress: called when :attr:`complete_revision` may have risen without an event.
     """
 
     def __init__(
@@ -39,9 +40,12 @@ class MergedWatch:
         revision: int,
         on_events: Callable[[list[Event]], None],
         is_quiet: bool = False,
+        on_progress: Callable[[], None] = lambda: None,
     ) -> None:
         self._clock = channel.reactor
         self._on_events = on_events
+        self._on_progress = on_progress
+        self._prefixes = prefixes
         self._watchers: list[Watcher] = []
         for start, end in map(prefix_range, prefixes):
             request = WatchCreateRequest(key=start, range_end=end, start_revision=revision + 1)
@@ -69,6 +73,16 @@ class MergedWatch:
         """All events up to this revision have been passed on. After :data:`MAX_HOLD_S`, some later ones are, too."""
         return min(watcher.next_revision for watcher in self._watchers) - 1
 
+    def passed_revision(self, prefix: bytes) -> int:
+        """The events of one of the prefixes have been passed on up to this revision, and no further."""
+        held = (event.kv.mod_revision for event in self._held if event.kv.key.startswith(prefix))
+        return next(held, self._watchers[self._prefixes.index(prefix)].next_revision) - 1
+
+    def request_progress(self) -> None:
+        """Ask the server to raise :attr:`complete_revision` to its own revision. It may not answer."""
+        for watcher in self._watchers:
+            watcher.request_progress()
+
     async def create(self) -> None:
         """Wait until the server has created the watches. Raises what a :class:`Watcher` raises, or its refusal."""
         for watcher in self._watchers:
@@ -90,6 +104,8 @@ class MergedWatch:
                 self._release_all()
             self._release(self.complete_revision + 1)
             self._ask_for_progress()
+            if not response.events:
+                self._on_progress()
 
     def _release(self, end_revision: int) -> None:
         ready = [event for event in self._held if event.kv.mod_revision < end_revision]

@@ -1,10 +1,12 @@
 """Keys through Consul's API. tests/system/cli/test_consul_keys.py compares them with Consul."""
 
+from itertools import product
+
 from twisted.internet.error import ConnectionDone
 from twisted.python.failure import Failure
 
 from tests.support.discovery.keysagent import KeysCase
-from twistedkv.agent.http.consul.keys import exposed
+from twistedkv.agent.http.consul.keys import exposed, table
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES
 from twistedkv.client.kv.txn import Key
 from twistedkv.pb.methods import LEASE_GRANT
@@ -84,6 +86,70 @@ class ReadTests(KeysCase):
         for target in ("c/a", "c/missing", "c/a?consistent&index=1", "c/a?max_stale=1s"):
             self.assertEqual(self.ask(target).status, 500, target)
         self.assertEqual(self.ask("c/a", "PUT").status, 500)
+
+
+class LargeFolderTests(KeysCase):
+    def setUp(self):
+        super().setUp()
+        self.patch(table, "MAX_SCANNED_KEYS", 2)
+        self.change(TxnRequest(success=[Key(f"c/big/{number}").put("1") for number in range(100)]))
+        self.cluster.advance(0.1)
+        self.mirror = self.keys.mirrors[0]
+
+    def names(self):
+        """List the folder without letting a timeout pass."""
+        reading = self.send("kv/c/?keys&separator=/")
+        self.assertEqual(self.answered(reading), [True])
+        return self.received(reading).json
+
+    def count_visits(self):
+        visited, irange = [], self.mirror.table.stored.irange
+        self.patch(self.mirror.table.stored, "irange", lambda *ends: (visited.append(n) or n for n in irange(*ends)))
+        return visited
+
+    def test_list_does_not_visit_the_keys_of_a_subfolder(self):
+        visited = self.count_visits()
+        for change in (
+            lambda: None,
+            lambda: self.put("elsewhere", "1"),
+            lambda: self.write(f"c/big/1?flags=7&acquire={self.session()}"),
+            lambda: self.delete("c/big/2"),
+        ):
+            change()
+            self.put("elsewhere", "2")
+            self.assertEqual(self.names(), ["c/big/"])
+        self.assertLess(len(visited), 50)
+
+    def test_any_separator(self):
+        keys = ["d/" + "".join(letters) for length in range(4) for letters in product("ab-", repeat=length)]
+        self.change(TxnRequest(success=[Key(key).put("1") for key in keys]))
+        for prefix, separator in product(("d", "d/", "d/a"), ("/", "-", "a", "aa", "/a", "x")):
+            rests = [key.removeprefix(prefix) for key in keys if key.startswith(prefix)]
+            expected = sorted({prefix + "".join(rest.partition(separator)[:2]) for rest in rests})
+            self.assertEqual(self.ask(f"{prefix}?keys&separator={separator}").json, expected)
+
+    def test_reads_wait_for_a_watch_of_values_that_lags(self):
+        """The event for the flags of another key arrives, which says nothing about the values."""
+        lag = self.patch(self.mirror._watch._watchers[0], "_receive", lambda response: None)
+        self.put("c/new", "1")
+        self.write("c/big/1?flags=7")
+        reads = [self.send(f"kv/{target}") for target in ("c/?keys&separator=/", "c/new?keys")]
+        self.cluster.advance(2)
+        self.assertEqual(self.answered(*reads), [False, False])
+        lag.restore()
+        self.cluster.disconnect(1)
+        self.assertEqual([self.finish(each).json for each in reads], [["c/big/", "c/new"], ["c/new"]])
+
+    def test_only_one_list_waits_for_a_server_that_reports_no_progress(self):
+        silence = self.patch(self.mirror._watch, "request_progress", lambda: None)
+        self.put("elsewhere", "1")
+        self.assertEqual((self.ask("c/?keys&separator=/").json, self.names()), (["c/big/"], ["c/big/"]))
+        silence.restore()
+        self.names()
+        visited = self.count_visits()
+        self.put("elsewhere", "2")
+        self.names()
+        self.assertLess(len(visited), 50)
 
 
 class WriteTests(KeysCase):

@@ -91,12 +91,12 @@ class ExposedKeys:
         return False
 
     def _first_index(self, selection: KeyOrPrefix) -> int:
-        deletions = [mirror.last_deletion for mirror, _ in self.parts(selection)]
-        return max(deletions + [entry.mod_revision for _, entry in self.entries(selection)])
+        return max(mirror.unchanged_since(part) for mirror, part in self.parts(selection))
 
     def _tracked(self, selection: KeyOrPrefix) -> _TrackedIndex:
         if selection not in self._indexes:
-            self._indexes[selection] = _TrackedIndex(self._first_index(selection), bool(self.entries(selection)))
+            has_keys = any(any(mirror.table.names(part)) for mirror, part in self.parts(selection))
+            self._indexes[selection] = _TrackedIndex(self._first_index(selection), has_keys)
             if selection.is_prefix:
                 self._prefix_lengths.add(len(selection.key))
         self._indexes.move_to_end(selection)

@@ -30,6 +30,8 @@ from twistedkv.scheduling.deferreds import all_of, first_of
 # Each agent waits for a random part of this time before it releases keys, so that most find the work done.
 _RELEASE_JITTER_S: Final = 1.0
 _RELEASE_RETRY_S: Final = 5.0
+# How long a read waits after each of its progress requests. etcd ignores them while a watch catches up.
+_PROGRESS_WAITS_S: Final = (0.05, 0.1, 0.2, 0.4)
 
 
 class ExposedMirror(PersistentTask):
@@ -49,6 +51,7 @@ class ExposedMirror(PersistentTask):
         self.revision = self.last_deletion = 0
         self._on_change = on_change
         self._has_attributes = True  # Whether the user may read them.
+        self._expects_progress = True  # False from a read that has waited in vain until the next progress notice.
         self._due: set[bytes] = set()
         self._watch: MergedWatch | None = None
 
@@ -72,24 +75,71 @@ class ExposedMirror(PersistentTask):
         if self._last_error is not None and self._last_error.code in LASTING:
             raise self._last_error.with_traceback(None)
 
+    def unchanged_since(self, selection: KeyOrPrefix) -> int:
+        """A revision after which no selected key was written or deleted. It need not be the earliest one."""
+        if self.table.is_large(selection):
+            return self.revision
+        return max([self.last_deletion, *(revision for _, revision in self._own_revisions(selection))])
+
     async def catch_up(self, selection: KeyOrPrefix) -> int:
-        """Wait until the selected keys are as new as the cluster's, and return the cluster's revision."""
-        # An agent gives a key attributes or a lock only together with a new revision.
-        selections = self.stored(selection)
-        if not any(any(self.table.names(other)) for other in selections[1:]):
-            selections = [selection]
+        """Wait until the selected keys include all writes from before this call, and return the cluster's revision.
+
+        Suppose that the last event had revision 7, and the cluster is at 9. Either 8 and 9 were writes elsewhere, or
+        their events are still on the way. There are two ways to know that none is missing:
+
+        - The watches report that they have reached 9. The cost does not depend on the number of keys, but this can take
+          a second round trip, and etcd's gRPC proxy never reports it. Large selections try this first.
+        - The selected keys have the same names and revisions in the cluster as here.
+        """
+        if self.table.is_large(selection) and (revision := await self._catch_up_by_progress(selection)):
+            return revision
+        return await self._catch_up_by_comparison(selection)
+
+    async def _catch_up_by_progress(self, selection: KeyOrPrefix) -> int | None:
+        """Returns None if the watches do not report the cluster's revision in time."""
+        self._request_progress()  # Unless a write comes between this and the read, one round trip is enough.
+        if not self._expects_progress:
+            return None
+        revision, _ = await self._revisions(KeyOrPrefix(selection.key, False))
+        for wait_s in _PROGRESS_WAITS_S:
+            if not self._has_reached(revision):
+                self._request_progress()
+            if await self._holds_within(wait_s, lambda: self._has_reached(revision)):
+                return revision
+        self._expects_progress = False
+        return None
+
+    async def _catch_up_by_comparison(self, selection: KeyOrPrefix) -> int:
+        # An agent gives a key attributes or a lock only together with a new revision of the key. So if the keys have
+        # none here, one read is enough.
+        only_values = not any(any(self.table.names(other)) for other in self.stored(selection)[1:])
+        selections = [selection] if only_values else self.stored(selection)
         found = await all_of([Deferred.fromCoroutine(self._revisions(each)) for each in selections])
-        # If the keys have changed between these reads, that change takes the mirror past the earliest one.
         revision = min(revision for revision, _ in found)
 
-        def has_caught_up() -> bool:
-            reached = self.revision if self._watch is None or len(selections) == 1 else self._watch.complete_revision
-            if self.is_current and reached >= revision:
-                return True
+        def is_equal() -> bool:
             return list(map(self._own_revisions, selections)) == [newest for _, newest in found]
 
-        await self._within_timeout(has_caught_up)
+        # If a key changes during or after the reads, the two may never be equal. But the event of that change takes
+        # the mirror past the earliest read.
+        await self._within_timeout(lambda: self._has_reached(revision, only_values) or is_equal())
         return revision
+
+    def _has_reached(self, revision: int, only_values: bool = False) -> bool:
+        """Whether all events up to a revision have been applied. ``only_values`` ignores attributes and locks."""
+        if self._watch is None or not self.is_current:
+            return False
+        if only_values:
+            return min(self.revision, self._watch.passed_revision(self.prefix)) >= revision
+        return self._watch.complete_revision >= revision
+
+    def _request_progress(self) -> None:
+        if self._watch is not None and self.is_current:
+            self._watch.request_progress()
+
+    def _progressed(self) -> None:
+        self._expects_progress = True
+        self._notify()
 
     def _own_revisions(self, selection: KeyOrPrefix) -> list[tuple[bytes, int]]:
         return [(name, self.table.stored[name].mod_revision) for name in self.table.names(selection)]
@@ -100,20 +150,24 @@ class ExposedMirror(PersistentTask):
         newest = [(pair.key, pair.mod_revision) async for pair in reader.pairs()]
         return reader.revision, newest
 
+    async def _holds_within(self, wait_s: float, holds: Callable[[], bool]) -> bool:
+        with suppress(defer.TimeoutError):
+            if not holds():
+                await Deferred.fromCoroutine(self._until(holds)).addTimeout(wait_s, self._channel.reactor)
+            return True
+        return False
+
     async def _within_timeout(self, holds: Callable[[], bool]) -> None:
-        if holds():
-            return
-        try:
-            await Deferred.fromCoroutine(self._until(holds)).addTimeout(self._channel.timeout_s, self._channel.reactor)
-        except defer.TimeoutError:
+        if not await self._holds_within(self._channel.timeout_s, holds):
             reason = "the agent has not read the current keys yet"
-            raise ConsulRequestError(f"No cluster leader: {reason}", HTTPStatus.SERVICE_UNAVAILABLE) from None
+            raise ConsulRequestError(f"No cluster leader: {reason}", HTTPStatus.SERVICE_UNAVAILABLE)
 
     async def _attempt(self) -> None:
         with suppress(CompactedError):  # The next attempt reads the keys again.
             await self._read()
             prefixes = [selection.key for selection in self.stored(KeyOrPrefix(self.prefix, True))]
-            with MergedWatch(self._channel, prefixes, self.revision, self._apply) as watch:
+            watch = MergedWatch(self._channel, prefixes, self.revision, self._apply, on_progress=self._progressed)
+            with watch:
                 await watch.create()
                 self._watch = watch
                 self._succeeded()

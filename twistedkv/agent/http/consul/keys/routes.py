@@ -160,10 +160,14 @@ class KeyRoutes:
 
     def _encode(self, selection: KeyOrPrefix, separator: bytes | None) -> bytes | None:
         """Encode the keys with a prefix, or only their names if there is a ``separator``, which may be empty."""
-        entries = self._keys.entries(selection)
         if separator is None:
+            entries = self._keys.entries(selection)
             return orjson.dumps([entry.fields(key) for key, entry in entries]) if entries else None
-        names = dict.fromkeys(_folded(key, len(selection.key), separator) for key, _ in entries)
+        names = dict.fromkeys(
+            name.decode(errors="replace")
+            for mirror, part in self._keys.parts(selection)
+            for name in mirror.table.folded_names(part.key, separator, len(selection.key))
+        )
         return orjson.dumps(list(names)) if names or not selection.key else None
 
 
@@ -183,9 +187,3 @@ def _is_stale(query: ConsulQuery) -> bool:
 
 def _cas(query: ConsulQuery) -> int:
     return query.number("cas") if query.has("cas") else 0
-
-
-def _folded(key: bytes, start: int, separator: bytes) -> str:
-    """The key up to and including the first separator from ``start`` on."""
-    position = key.find(separator, start) if separator else -1
-    return (key if position < 0 else key[: position + len(separator)]).decode(errors="replace")

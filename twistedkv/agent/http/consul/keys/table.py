@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Iterable, Iterator
-from itertools import takewhile
-from typing import NamedTuple
+from itertools import islice, takewhile
+from typing import Final, NamedTuple
 
 from sortedcontainers import SortedDict
 
 from twistedkv.keyspace.consulkeys import ATTRIBUTES, LOCKS, KeyAttributes
 from twistedkv.pb.keys import prefix_end
 from twistedkv.pb.kv_pb2 import KeyValue
+
+MAX_SCANNED_KEYS: Final = 256  # Comparing this many keys with the cluster's takes about a millisecond of CPU time.
 
 
 class KeyOrPrefix(NamedTuple):
@@ -79,6 +81,20 @@ class KeyTable:
         """The names of the selected stored keys in order."""
         names = self.stored.irange(selection.key, None if selection.is_prefix else selection.key)
         return takewhile(lambda name: name.startswith(selection.key), names)
+
+    def is_large(self, selection: KeyOrPrefix) -> bool:
+        """Whether so many keys are selected that a request should not visit each of them."""
+        return any(islice(self.names(selection), MAX_SCANNED_KEYS, None))
+
+    def folded_names(self, prefix: bytes, separator: bytes, start: int) -> Iterator[bytes]:
+        """The names with a prefix, each cut after the first separator from ``start`` on. Skips the rest of a folder."""
+        names = self.stored.irange(prefix)
+        while (name := next(names, None)) and name.startswith(prefix):
+            position = name.find(separator, start) if separator else -1
+            if position >= 0:
+                name = name[: position + len(separator)]
+                names = self.stored.irange(prefix_end(name))
+            yield name
 
     def entries(self, selection: KeyOrPrefix) -> list[tuple[bytes, KeyEntry]]:
         """The selected keys in order."""
