@@ -2,13 +2,17 @@
 
 import json
 from pathlib import Path
+from random import Random
 
 from tests.support.discovery.keysagent import KeysCase, operation
+from tests.support.selection import slow
+from twistedkv.agent.http.consul.keys.operations import UNCOMMITTED, Draft, parse_operations
+from twistedkv.agent.http.consul.keys.table import KeyTable, StoredKey
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES
 from twistedkv.cli.keyspace import transfer
 from twistedkv.client.kv.txn import Key
-from twistedkv.pb.methods import TXN
-from twistedkv.pb.rpc_pb2 import TxnRequest
+from twistedkv.pb.methods import LEASE_REVOKE, RANGE, TXN
+from twistedkv.pb.rpc_pb2 import LeaseRevokeRequest, RangeRequest, TxnRequest
 
 
 class FlagsTests(KeysCase):
@@ -141,6 +145,54 @@ class TransactionTests(KeysCase):
         self.assertEqual(self.transact(operation("delete-tree", "c/"), *writes).status, 200)
         self.assertEqual(self.ask("c/?keys").json, keys[1:])
 
+    def test_conflict_in_any_part_of_a_large_transaction_writes_nothing(self):
+        operations = [operation("cas", f"c/{number}", Flags=1) for number in range(100)]
+        for key in ("c/0", "c/50", "c/99"):
+            self.interfere(Key(key).put("1"))
+            self.assertEqual((self.transact(*operations).status, self.stored_keys()), (409, [key]))
+            self.delete(key)
+
+    def test_session_ends_before_a_large_transaction_commits(self):
+        session, unary = self.session(), self.keys.channel.unary
+
+        def call(method, *arguments):
+            if method is TXN:
+                self.call(LEASE_REVOKE, LeaseRevokeRequest(ID=self.stored(f"consul/sessions/{session}").lease))
+            return unary(method, *arguments)
+
+        self.patch(self.keys.channel, "unary", call)
+        response = self.transact(*(operation("lock", f"c/{number}", Session=session) for number in range(64)))
+        self.assertEqual((response.status, self.stored_keys()), (409, []))
+
+    def everything(self):
+        response = self.call(RANGE, RangeRequest(key=b"\0", range_end=b"\0"))
+        return KeyTable((pair.key, StoredKey.of(pair)) for pair in response.kvs), response.header.revision
+
+    @slow
+    def test_any_64_operations_commit_in_one_revision(self):
+        """The store ends up like a table in memory to which the operations are applied."""
+        random, sessions = Random(1), [self.session(Behavior=each) for each in ("release", "delete") * 32]
+        verbs = ["set", "cas", "lock", "unlock", "delete", "delete-cas", "delete-tree", "get", "get-tree"]
+        verbs += ["get-or-empty", "check-index", "check-session", "check-not-exists"]
+        for _ in range(60):
+            (table, revision), operations = self.everything(), []
+            mix = [random.choice(("lock", "set")), *random.sample(verbs, random.choice((0, 1, 3, 13))) * 3]
+            while len(operations) < 64:
+                key = f"{random.choice('cd')}/{random.randrange(100)}"
+                entry, session = table.entry(key.encode()), table.holder(key.encode()) or random.choice(sessions)
+                fields = {"Flags": random.randrange(3), "Index": max(entry.mod_revision, 0) if entry else 0}
+                candidate = operation(random.choice(mix), key, random.randbytes(1), Session=session, **fields)
+                draft = Draft(table, parse_operations(json.dumps([candidate]).encode()), lambda prefix: [prefix])
+                if not draft.errors:
+                    table = draft.table
+                    operations.append(candidate)
+            self.assertEqual(self.transact(*operations).status, 200, mix)
+            found, committed = self.everything()
+            self.assertEqual((list(found.stored), committed), (list(table.stored), revision + 1))
+            for name, (value, _, modified, lease) in table.stored.items():
+                expected = (value, 0, committed if modified == UNCOMMITTED else modified, lease)
+                self.assertEqual(found.stored[name]._replace(create_revision=0), expected)
+
     def test_refusals_write_nothing(self):
         first = operation("set", "c/a")
         for status, others in (
@@ -150,7 +202,6 @@ class TransactionTests(KeysCase):
             (400, [operation("set", "c/b", Flags=-1)]),
             (400, [operation("set", "c/b", Namespace="a")]),
             (413, [first] * 128),
-            (413, [operation("set", f"c/{number}") for number in range(100)]),
         ):
             self.assertEqual((self.transact(first, *others).status, self.stored_keys()), (status, []), others[0])
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 from itertools import groupby
+from typing import Final
 
 from twistedkv.agent.http.consul.keys.exposed import ExposedKeys
 from twistedkv.agent.http.consul.keys.operations import UNCOMMITTED, Draft, Operation
@@ -17,13 +18,16 @@ from twistedkv.agent.http.consul.keys.table import KeyOrPrefix, KeyTable, Stored
 from twistedkv.agent.http.consul.query import ConsulRequestError
 from twistedkv.agent.http.consul.sessions.releases import release_due
 from twistedkv.client.kv.txn import Key
-from twistedkv.errors import TooManyOpsError
+from twistedkv.errors import FutureRevisionError, LeaseNotFoundError, TooManyOpsError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
 from twistedkv.keyspace.consulkeys import ATTRIBUTES, LOCKS, SESSIONS
 from twistedkv.keyspace.plans.planner import USUAL_TXN_OPS
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 from twistedkv.scheduling.slices import in_slices
+
+_INNER_OPS: Final = USUAL_TXN_OPS // 2  # The lengths of an outer and an inner transaction count together.
+_UNREACHABLE_REVISION: Final = (1 << 63) - 1
 
 
 class KeyTransaction:
@@ -71,13 +75,32 @@ class KeyTransaction:
         draft = self._draft(before)
         if draft.errors or not (writes := list(self._writes(before, draft.table))):
             return draft, revision
-        request = TxnRequest(compare=self._conditions(before, draft.table, revision), success=writes)
-        response = await self._channel.unary(TXN, request)
-        if not response.succeeded:
+        committed = await self._commit(list(self._conditions(before, draft.table, revision)), writes)
+        if committed is None:
             return None
         if any(operation.verb == "get-tree" for operation in self._operations):  # No condition shows a deletion there.
-            draft = self._draft((await self._read(response.header.revision - 1))[0])
-        return draft, response.header.revision
+            draft = self._draft((await self._read(committed - 1))[0])
+        return draft, committed
+
+    async def _commit(self, conditions: list[Compare], writes: list[RequestOp]) -> int | None:
+        """Write everything in one revision, and return it. Returns None and writes nothing if a condition fails.
+
+        64 locks need up to 256 conditions and 192 writes, but a default server allows 128 of each. So they are divided
+        among inner transactions. A failed condition would not stop the writes in the other ones, so it selects a read
+        of a future revision. The server checks all selected operations before it runs any, and refuses the request.
+        """
+        if max(len(conditions), len(writes)) <= USUAL_TXN_OPS:
+            response = await self._channel.unary(TXN, TxnRequest(compare=conditions, success=writes))
+            return response.header.revision if response.succeeded else None
+        # This read must be in an inner transaction: before 3.7, the other members of etcd drop the outer one's reads.
+        abort = RequestOp(request_range=RangeRequest(key=conditions[0].key, revision=_UNREACHABLE_REVISION))
+        inner = [TxnRequest(compare=batch, failure=[abort]) for batch in in_slices(conditions, _INNER_OPS)]
+        inner += [TxnRequest(success=batch) for batch in in_slices(writes, _INNER_OPS)]
+        request = TxnRequest(success=[RequestOp(request_txn=each) for each in inner])
+        try:
+            return (await self._channel.unary(TXN, request)).header.revision
+        except (FutureRevisionError, LeaseNotFoundError):  # If a session has ended, its lease may be checked first.
+            return None
 
     def _draft(self, before: KeyTable) -> Draft:
         return Draft(before, self._operations, lambda prefix: [part for _, part in self._keys.parts(prefix)])
