@@ -137,7 +137,31 @@ class KeyTransaction:
         yield from (Key(name).delete() for name in sorted(deleted))
 
     def _conditions(self, before: KeyTable, after: KeyTable, revision: int) -> Iterator[Compare]:
-        """The conditions under which the draft is still right. Few are used, because the server limits their number."""
+        """The conditions under which the draft is still right.
+
+        A key is *blind* if its only verbs are ``set`` and ``delete``, and is *overwritten* if they also change it.
+        "Unchanged" means the same ``mod_revision``, which is 0 for a missing key. The first matching row applies.
+
+        ========================= ============ ===================== ==============================================
+        Verbs                     Stored key   Condition             Reason
+        ========================= ============ ===================== ==============================================
+        ``delete-tree``           all three    none written since    A new key would survive the deletion.
+        ``get-tree``              all three    none                  The tree is read again as of the commit.
+        blind, in a deleted tree  all three    none                  The tree's condition covers it.
+        overwritten               value        same create_revision  Writers of one key need not retry.
+        any other                 value        unchanged             The outcome depends on what was read.
+        ``lock``                  session      unchanged             The session may have ended.
+        ``lock``                  lock         unchanged             There may be a new holder or a lock delay.
+        any, if the lock exists   lock         unchanged             It can expire without a write of the value.
+        any other                 lock         none                  Acquiring writes the value and the attributes.
+        overwritten, or no value  attributes   unchanged             The value's condition misses their change.
+        any other                 attributes   none                  Their change also writes the value.
+        ========================= ============ ===================== ==============================================
+
+        For example, a ``set`` with flags reads a free key, and a session acquires the key before the commit. The value
+        has the same ``create_revision``, and the lock has no condition. But the attributes have changed, so the ``set``
+        is repeated. Otherwise, it would erase the session's behavior and lock delay from them.
+        """
         trees = self._deleted_trees()
         for tree in trees:
             condition = Key(tree.key).mod_revision < revision + 1
@@ -149,14 +173,13 @@ class KeyTransaction:
                 continue
             stored = before.stored.get(name, StoredKey(b"", 0, 0, 0))
             is_unchanged = Key(name).mod_revision == stored.mod_revision
-            # Writers that replace a value without looking at it do not conflict with each other.
             overwrites = is_blind and before.stored.get(key) != after.stored.get(key)
-            if name == key:
+            if name == key:  # A value or a session.
                 yield Key(name).create_revision == stored.create_revision if overwrites else is_unchanged
             elif name.startswith(LOCKS):
                 if name in before.stored or "lock" in verbs:
                     yield is_unchanged
-            elif overwrites or key not in before.stored:  # Otherwise, a change of the attributes also changes the key.
+            elif overwrites or key not in before.stored:
                 yield is_unchanged
 
     def _deleted_trees(self) -> list[KeyOrPrefix]:
