@@ -31,6 +31,7 @@ class MergedWatch:
         on_events: gets the events of one or more whole revisions.
         is_quiet: do not log outages, because another watch does.
         on_progress: called when :attr:`complete_revision` may have risen without an event.
+        on_resumed: see :class:`Watcher`.
     """
 
     def __init__(
@@ -41,6 +42,7 @@ class MergedWatch:
         on_events: Callable[[list[Event]], None],
         is_quiet: bool = False,
         on_progress: Callable[[], None] = lambda: None,
+        on_resumed: Callable[[], None] = lambda: None,
     ) -> None:
         self._clock = channel.reactor
         self._on_events = on_events
@@ -49,7 +51,8 @@ class MergedWatch:
         self._watchers: list[Watcher] = []
         for start, end in map(prefix_range, prefixes):
             request = WatchCreateRequest(key=start, range_end=end, start_revision=revision + 1)
-            self._watchers.append(Watcher(channel, request, is_quiet=is_quiet or bool(self._watchers)))
+            self._watchers.append(Watcher(channel, request, is_quiet=is_quiet, on_resumed=on_resumed))
+            is_quiet = True
         self._held: list[Event] = []
         # The watchers that were asked for their progress and have not responded since.
         self._asked: set[Watcher] = set()

@@ -5,7 +5,7 @@ Source: etcd ``client/v3/watch.go``.
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from twisted.internet.defer import CancelledError, Deferred, TimeoutError
@@ -67,14 +67,22 @@ class Watcher:
         is_quiet: do not log outages, because another watch of the caller does.
         joins_fragments: False returns each fragment as it comes. Then a connection that is lost between two fragments
             is an error, because the watch would repeat events.
+        on_resumed: called when the watch continues on a new stream, before the events from there.
 
     Attributes:
         cancel_reason: the server's text, if it has canceled the watch.
     """
 
     def __init__(
-        self, channel: Channel, request: WatchCreateRequest, *, is_quiet: bool = False, joins_fragments: bool = True
+        self,
+        channel: Channel,
+        request: WatchCreateRequest,
+        *,
+        is_quiet: bool = False,
+        joins_fragments: bool = True,
+        on_resumed: Callable[[], None] = lambda: None,
     ) -> None:
+        self._on_resumed = on_resumed
         self._joins_fragments = joins_fragments
         # Whether the caller has received some, but not all, fragments of a response.
         self._is_between_fragments = False
@@ -261,6 +269,8 @@ class Watcher:
                 raise CompactedError(response.header.revision)
             if not request.start_revision:
                 request.start_revision = response.header.revision + 1
+            if not first:
+                self._on_resumed()
             return response if first else None
         if response.events:
             # The header may be ahead of the events of a watch that catches up.

@@ -6,6 +6,7 @@ from twisted.internet.error import ConnectionDone
 from twisted.python.failure import Failure
 
 from tests.support.discovery.keysagent import KeysCase
+from tests.support.members.services import ServingMember, methods_for_keys
 from twistedkv.agent.http.consul.keys import exposed, table
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES
 from twistedkv.client.kv.txn import Key
@@ -330,3 +331,73 @@ class BlockingTests(KeysCase):
         self.assertEqual([each.key for each in self.keys._indexes], [b"c/a/", b"c/c/"])
         self.put("c/a/1", "1")
         self.assertEqual(self.answered(waiting), [True])
+
+    def test_queries_wait_when_they_alternate_between_agents(self):
+        self.put("c/a/1", "1")
+        sites, earlier = [self.site], (self.sessions, *self.keys.mirrors)
+        self.put("elsewhere", "1")
+        self.create()
+        self.start()
+        sites.append(self.site)
+        for target, key in (("c/a/1?", "c/a/1"), ("c/b?", "c/b"), ("c/a/?keys", "c/a/2"), ("c/e/?keys", "c/e/1")):
+            index, waiting = 0, []
+            for self.site in sites:
+                index = self.ask(f"{target}&index={index}&wait=100ms").index
+            for self.site in sites:
+                waiting.append(self.block(target, index))
+            revision = self.put(key, "2")
+            self.assertEqual([self.finish(each).index for each in waiting], [revision] * 2)
+        for task in earlier:
+            self.run_now(task.__aexit__())
+
+
+class RestoredKeysTests(KeysCase):
+    def setUp(self):
+        super().setUp()
+        self.put("c/a", "saved")
+        self.put("elsewhere", "1")
+        self.index = self.put("c/a", "lost")
+        self.cluster.advance(0.1)
+
+    def restore(self, *later_keys):
+        """Return to the first write. Other keys are written before the agent is connected again."""
+        self.member.stop()
+        self.member = self.cluster.member = ServingMember(clock=self.cluster.reactor)
+        self.cluster.methods = {method.path: method for method in methods_for_keys(self.member.member)}
+        self.cluster.disconnect(1)
+        self.put("c/a", "saved")
+        for key in later_keys:
+            self.put(key, "new")
+        self.cluster.advance(3)
+
+    def test_indexes_return_to_the_revision_of_the_cluster(self):
+        waiting = self.block("c/?recurse")
+        self.restore()
+        self.assertEqual(self.received(waiting).index, self.stored("c/a").mod_revision)
+
+    def test_index_that_recurs_has_the_new_keys(self):
+        self.ask("c/?recurse")
+        self.restore("elsewhere")
+        self.assertEqual((self.put("c/a", "new"), self.values("c/?recurse")), (self.index, {"c/a": b"new"}))
+
+    def test_cluster_has_reached_the_old_revision_again(self):
+        for later_keys, expected in (
+            (("x", "c/a"), {"c/a": b"new"}),
+            (("x", "x", "x"), {"c/a": b"saved"}),
+            (("c/b", "x", "x", "x"), {"c/a": b"saved", "c/b": b"new"}),
+        ):
+            self.restore(*later_keys)
+            self.assertEqual(self.values("c/?recurse&stale"), expected)
+
+    def test_index_of_an_undone_write_is_answered_at_once(self):
+        self.restore("x", "x", "x")
+        self.assertEqual(self.get(f"kv/c/a?raw&index={self.index}").body, b"saved")
+        self.restart()
+        self.assertEqual(self.get(f"kv/c/a?raw&index={self.index}").body, b"saved")
+
+    def test_keys_are_not_read_again_after_an_ordinary_outage(self):
+        before = self.keys.mirrors[0].table
+        self.cluster.disconnect(1)
+        self.write("c/b?flags=7")
+        self.cluster.advance(3)
+        self.assertIs(self.keys.mirrors[0].table, before)

@@ -41,12 +41,16 @@ class ExposedKeys:
 
     Attributes:
         mirrors: one mirror for each prefix. The owner of this object runs each in an ``async with`` block.
+        rewinds: how often a restore has lowered indexes, after which an index can recur with other keys.
     """
 
     def __init__(self, channel: Channel, prefixes: Sequence[bytes]) -> None:
         self.channel = channel
+        self.rewinds = 0
         nested = {each for each in prefixes for other in prefixes if each != other and each.startswith(other)}
-        self.mirrors = [ExposedMirror(channel, prefix, self._changed) for prefix in sorted({*prefixes} - nested)]
+        self.mirrors = [
+            ExposedMirror(channel, prefix, self._changed, self._rewound) for prefix in sorted({*prefixes} - nested)
+        ]
         self._indexes: OrderedDict[KeyOrPrefix, _TrackedIndex] = OrderedDict()  # The least recently used one is first.
         self._prefix_lengths: set[int] = set()
 
@@ -83,6 +87,15 @@ class ExposedKeys:
         tracked = self._indexes.get(selection)  # Reads of many missing keys must not displace the prefixes.
         return self._first_index(selection) if tracked is None else tracked.value
 
+    def may_be_undone(self, selection: KeyOrPrefix, index: int) -> bool:
+        """Whether an index may be that of a write which a restore has undone.
+
+        This shows only for an existing key, because no agent gives it a higher index than its revision.
+        """
+        mirror, _ = self.parts(selection)[0]
+        entry = None if selection.is_prefix else mirror.table.entry(selection.key)
+        return entry is not None and entry.mod_revision < index < mirror.history_start
+
     async def until_changed(self, selection: KeyOrPrefix, wait_s: float) -> bool:
         """Wait until a selected key changes, and return False if the time is over before. May be cancelled."""
         with suppress(defer.TimeoutError):
@@ -104,6 +117,13 @@ class ExposedKeys:
             del self._indexes[next(each for each, tracked in self._indexes.items() if not tracked.clients)]
         return self._indexes[selection]
 
+    def _rewound(self, prefix: bytes) -> None:
+        """Lower the indexes, because other agents do not wait for one that the cluster has not reached."""
+        self.rewinds += 1
+        selections = [each for each in self._indexes if each.key.startswith(prefix) or prefix.startswith(each.key)]
+        for tracked in list(map(self._indexes.pop, selections)):
+            tracked.clients.fire(None)
+
     def _changed(self, keys: Iterable[bytes], revision: int) -> None:
         selections: set[KeyOrPrefix] = set()
         for key in keys:
@@ -111,7 +131,7 @@ class ExposedKeys:
             selections.update(filter(self._indexes.__contains__, (KeyOrPrefix(key, False), *prefixes)))
         changed = [self._indexes[selection] for selection in selections]
         for tracked in changed:
-            # The revision may be lower after a restore, or if the prefix spans mirrors that get changes out of order.
+            # The revision may be lower if the prefix spans mirrors that get changes out of order.
             tracked.value, tracked.has_had_keys = max(revision, tracked.value + 1), True
         for tracked in changed:
             tracked.clients.fire(None)

@@ -25,6 +25,8 @@ from twistedkv.client.transport.retry import LASTING
 from twistedkv.errors import CompactedError, KVError, PermissionDeniedError
 from twistedkv.keyspace.consulkeys import ATTRIBUTES, LOCKS, SESSIONS
 from twistedkv.pb.kv_pb2 import Event
+from twistedkv.pb.methods import RANGE
+from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.scheduling.deferreds import all_of, first_of
 
 # Each agent waits for a random part of this time before it releases keys, so that most find the work done.
@@ -39,17 +41,27 @@ class ExposedMirror(PersistentTask):
 
     Args:
         on_change: called with the keys that have changed, and the revision.
+        on_rewind: called with the prefix instead, if a restore has lowered the revision.
 
     Attributes:
         last_deletion: no key has been deleted after this revision.
+        history_start: a lower revision may be from before a restore.
     """
 
-    def __init__(self, channel: Channel, prefix: bytes, on_change: Callable[[Iterable[bytes], int], None]) -> None:
+    def __init__(
+        self,
+        channel: Channel,
+        prefix: bytes,
+        on_change: Callable[[Iterable[bytes], int], None],
+        on_rewind: Callable[[bytes], None],
+    ) -> None:
         super().__init__(channel, f"mirror {prefix.decode(errors='replace')!r}")
         self.prefix = prefix
         self.table = KeyTable()
-        self.revision = self.last_deletion = 0
+        self.revision = self.last_deletion = self.history_start = 0
         self._on_change = on_change
+        self._on_rewind = on_rewind
+        self._has_resumed = False  # Whether a watch has resumed since the last check for a restore.
         self._has_attributes = True  # Whether the user may read them.
         self._expects_progress = True  # False from a read that has waited in vain until the next progress notice.
         self._due: set[bytes] = set()
@@ -166,12 +178,43 @@ class ExposedMirror(PersistentTask):
         with suppress(CompactedError):  # The next attempt reads the keys again.
             await self._read()
             prefixes = [selection.key for selection in self.stored(KeyOrPrefix(self.prefix, True))]
-            watch = MergedWatch(self._channel, prefixes, self.revision, self._apply, on_progress=self._progressed)
-            with watch:
+            with MergedWatch(
+                self._channel,
+                prefixes,
+                self.revision,
+                self._apply,
+                on_progress=self._progressed,
+                on_resumed=self._resumed,
+            ) as watch:
                 await watch.create()
                 self._watch = watch
                 self._succeeded()
-                await first_of(Deferred.fromCoroutine(watch.follow()), Deferred.fromCoroutine(self._release_keys()))
+                work = watch.follow(), self._release_keys(), self._until_restored(watch)
+                await first_of(*map(Deferred.fromCoroutine, work))
+
+    def _resumed(self) -> None:
+        self._has_resumed = True
+        self._notify()
+
+    async def _until_restored(self, watch: MergedWatch) -> None:
+        """Notice a restore that a watch cannot: the cluster has the same ID, and has reached the old revision again."""
+        while True:
+            self._has_resumed = False
+            await self._until(lambda: self._has_resumed)
+            prefixes = self.stored(KeyOrPrefix(self.prefix, True))
+            checks = [self._has_same_history(prefix, watch.passed_revision(prefix.key)) for prefix in prefixes]
+            if not all(await all_of(list(map(Deferred.fromCoroutine, checks)))):
+                return
+            await self._until(lambda: self.is_current)  # One check is enough for all three watches.
+
+    async def _has_same_history(self, prefix: KeyOrPrefix, revision: int) -> bool:
+        """Whether the cluster had as many keys at a revision, and the same newest ones. Only those are transferred."""
+        own = {name: self.table.stored[name] for name in self.table.names(prefix)}
+        newest = max((stored.mod_revision for stored in own.values()), default=0)
+        request = RangeRequest(key=prefix.key, range_end=prefix.range_end, revision=revision, min_mod_revision=newest)
+        response = await self._channel.unary(RANGE, request)
+        expected = {name: stored for name, stored in own.items() if stored.mod_revision == newest}
+        return response.count == len(own) and {pair.key: StoredKey.of(pair) for pair in response.kvs} == expected
 
     async def _read(self) -> None:
         reader = RangeReader(self._channel, self.prefix)
@@ -186,9 +229,13 @@ class ExposedMirror(PersistentTask):
         else:
             self._has_attributes = True
         before, self.table = self.table, KeyTable(stored)
+        is_rewound = reader.revision < self.revision
+        self.history_start = max(self.history_start, self.revision + 1, reader.revision)
         self.revision = self.last_deletion = reader.revision
         self._due = set(self.table.due_releases())
-        if self._begun:
+        if is_rewound:
+            self._on_rewind(self.prefix)
+        elif self._begun:
             keys = set(map(key_of, {*before.stored, *self.table.stored}))
             self._on_change([key for key in keys if before.entry(key) != self.table.entry(key)], self.revision)
 

@@ -47,7 +47,7 @@ class KeyRoutes:
 
     def __init__(self, keys: ExposedKeys) -> None:
         self._keys = keys
-        self._cached = lru_cache(_CACHED_LISTS)(lambda _selection, _separator: _EncodedKeys())
+        self._cached = lru_cache(_CACHED_LISTS)(lambda _selection, _separator, _rewinds: _EncodedKeys())
 
     def must_fail_in_outage(self, key: bytes, query: ConsulQuery) -> bool:
         """Whether a read may be that of a holder, which must learn that its agent is cut off."""
@@ -60,6 +60,7 @@ class KeyRoutes:
         before = self._keys.index(selection)
         # A higher index than this agent's is from another agent. One that the cluster has not reached is from Consul.
         is_known = before <= query.index <= max(before, revision)
+        is_known = is_known and not self._keys.may_be_undone(selection, query.index)
         has_timed_out = is_known and not await self._keys.until_changed(selection, wait_s)
         if query.index and not has_timed_out and self.must_fail_in_outage(key, query):
             # A watch that lags can hide a lock for a moment, and Go's semaphore would then take its holder's place.
@@ -153,7 +154,7 @@ class KeyRoutes:
         return revision
 
     def _list(self, selection: KeyOrPrefix, separator: bytes | None, index: int) -> bytes | None:
-        cached = self._cached(selection, separator)
+        cached = self._cached(selection, separator, self._keys.rewinds)
         if cached.index != index:
             cached.index, cached.body = index, self._encode(selection, separator)
         return cached.body
