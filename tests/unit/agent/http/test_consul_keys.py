@@ -7,10 +7,12 @@ from twisted.python.failure import Failure
 
 from tests.support.discovery.keysagent import KeysCase
 from tests.support.members.services import ServingMember, methods_for_keys
-from twistedkv.agent.http.consul.keys import exposed, table
+from twistedkv.agent.http.consul.keys import exposed, mirror, table
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES
 from twistedkv.client.kv.txn import Key
-from twistedkv.pb.methods import LEASE_GRANT
+from twistedkv.errors import PermissionDeniedError
+from twistedkv.keyspace.consulkeys import LOCKS
+from twistedkv.pb.methods import LEASE_GRANT, RANGE
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, TxnRequest
 
 
@@ -227,6 +229,25 @@ class AccessTests(KeysCase):
             self.assertEqual([self.ask(each, method).status for each in ("c/a", "c/a?token=wrong")], [403, 403])
             self.assertEqual(self.ask("c/a", method, field="X-Consul-Token: secret").status, 200)
         self.assertEqual(self.get("catalog/services").status, 200)
+
+    def test_permission_for_flags_needs_no_restart(self):
+        self.patch(mirror, "say", self.said.append)
+        self.stop()
+        self.create()
+        unary = self.keys.channel.unary
+
+        def call(method, request, *arguments):
+            if method is RANGE and request.key.startswith(LOCKS):
+                raise PermissionDeniedError
+            return unary(method, request, *arguments)
+
+        denial = self.patch(self.keys.channel, "unary", call)
+        self.start()
+        self.cluster.advance(31)
+        self.assertEqual(self.ask("c/a?flags=7", "PUT").status, 403)
+        denial.restore()
+        self.cluster.advance(31)
+        self.assertEqual((self.write("c/a?flags=7"), self.entry("c/a")["Flags"]), (True, 7))
 
     def test_web_pages_are_rejected(self):
         self.assertEqual(self.ask("c/a", "PUT", field="Origin: https://example.org").status, 403)

@@ -24,6 +24,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import LASTING
 from twistedkv.errors import CompactedError, KVError, PermissionDeniedError
 from twistedkv.keyspace.consulkeys import ATTRIBUTES, LOCKS, SESSIONS
+from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import RangeRequest
@@ -32,6 +33,7 @@ from twistedkv.scheduling.deferreds import all_of, first_of
 # Each agent waits for a random part of this time before it releases keys, so that most find the work done.
 _RELEASE_JITTER_S: Final = 1.0
 _RELEASE_RETRY_S: Final = 5.0
+_PERMISSION_RETRY_S: Final = 30.0
 # How long a read waits after each of its progress requests. etcd ignores them while a watch catches up.
 _PROGRESS_WAITS_S: Final = (0.05, 0.1, 0.2, 0.4)
 
@@ -189,8 +191,19 @@ class ExposedMirror(PersistentTask):
                 await watch.create()
                 self._watch = watch
                 self._succeeded()
-                work = watch.follow(), self._release_keys(), self._until_restored(watch)
+                upkeep = self._release_keys() if self._has_attributes else self._until_permitted()
+                work = watch.follow(), upkeep, self._until_restored(watch)
                 await first_of(*map(Deferred.fromCoroutine, work))
+
+    async def _until_permitted(self) -> None:
+        """Wait until the user may read attributes and locks."""
+        while True:
+            await deferLater(self._channel.reactor, _PERMISSION_RETRY_S)
+            with suppress(KVError):
+                for each in (ATTRIBUTES, LOCKS):
+                    start, end = prefix_range(each + self.prefix)
+                    await self._channel.unary(RANGE, RangeRequest(key=start, range_end=end, count_only=True))
+                return
 
     def _resumed(self) -> None:
         self._has_resumed = True
@@ -269,9 +282,7 @@ class ExposedMirror(PersistentTask):
 
     def _advice(self) -> str:
         prefixes = ", ".join(map(os.fsdecode, (ATTRIBUTES + self.prefix, LOCKS + self.prefix, SESSIONS)))
-        return (
-            f"for flags and locks, grant the agent's user readwrite for the prefixes {prefixes}, and restart the agent"
-        )
+        return f"for flags and locks, grant the agent's user readwrite for the prefixes {prefixes}"
 
     async def _clean_up(self) -> None:
         """Do nothing, because the mirror leaves nothing in the cluster."""
