@@ -78,6 +78,22 @@ class MixedTxnTests(ServerCase):
         return subprocess.run(command, capture_output=True, text=True, check=False, timeout=HANG_S).stdout
 
 
+class InnerTxnTests(ServerCase):
+    not_preset = (QUOTAS,)
+
+    def test_future_read_stops_all_writes_on_all_members(self) -> None:
+        """The agent relies on this for large transactions of Consul's API."""
+        cluster = self.cluster_of(EtcdProcess, Etcd36Process, TwistedkvProcess, secure=False)
+        cluster.start()
+        put, abort = writing(2**63 - 1).success
+        check = TxnRequest(compare=[Compare(key=b"k", target=Compare.VERSION, version=1)], failure=[abort])
+        request = TxnRequest(success=[RequestOp(request_txn=each) for each in (check, TxnRequest(success=[put]))])
+        for client in map(self.client, cluster.members):
+            self.assertEqual(client.call(request).code, 11)
+        for client in map(self.client, cluster.members):
+            self.assertEqual(client.call(RangeRequest(key=b"written")).message.count, 0)
+
+
 class LastEtcdTests(ServerCase):
     """A member of etcd joins a cluster of ours."""
 
