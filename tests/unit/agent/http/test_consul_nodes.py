@@ -6,13 +6,19 @@ from urllib.parse import quote
 from tests.support.discovery.memoryagent import NODE
 from tests.support.discovery.registeringagent import PASSING, TTL, WEB, RegistrationCase
 from twistedkv.agent.http.consul.registration.nodekeys import LEASE_TTL_S
-from twistedkv.agent.nodes import Node
+from twistedkv.agent.nodes import Node, is_shown
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services import listing
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.statuses import CheckResult, HealthReport, report_key
-from twistedkv.pb.methods import LEASE_GRANT, LEASE_LEASES, LEASE_REVOKE, LEASE_TIME_TO_LIVE
-from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest
+from twistedkv.client.discovery.statuses import CheckResult, HealthReport, entries_in, report_key, statuses_of
+from twistedkv.pb.methods import LEASE_GRANT, LEASE_LEASES, LEASE_REVOKE, LEASE_TIME_TO_LIVE, RANGE
+from twistedkv.pb.rpc_pb2 import (
+    LeaseGrantRequest,
+    LeaseLeasesRequest,
+    LeaseRevokeRequest,
+    LeaseTimeToLiveRequest,
+    RangeRequest,
+)
 
 N2 = Node("n2", "10.0.0.2")
 PLAIN = "services/web/10.0.0.9:80"
@@ -99,6 +105,19 @@ class SharedAddressTests(NodeCase):
         self.assertEqual(
             list(self.keys("service-status/")), [f"service-status/web/{each}10.0.0.9:80" for each in ("+n1+", "")]
         )
+
+    def test_instance_in_maintenance_stays_listed_while_it_moves_to_the_key_of_its_address(self):
+        self.register()
+        self.register(ID="b")
+        self.tell("service/maintenance/b?enable=true")
+        first = self.member.store.revision
+        self.register(Port=81)
+        self.cluster.advance(3)
+        self.assertIn("service-status/web/10.0.0.9:80", self.keys(""))
+        for revision in range(first, self.member.store.revision + 1):
+            pairs = self.call(RANGE, RangeRequest(key=b"service", range_end=b"t", revision=revision)).kvs
+            statuses = statuses_of(entries_in((pair.key, pair.value) for pair in pairs))
+            self.assertIn("b", [status.instance.id for status in statuses if is_shown(status)], revision)
 
     def test_agents_do_not_take_each_other_s_keys(self):
         for check in (PASSING, TTL):  # With the second one, the first instance has only a report.

@@ -313,8 +313,9 @@ class RegistrationSet(_Registrar):
         if not self._is_running:
             return
         states = self._writer.states
-        for key in states.keys() - {spec.key for spec in specs}:
-            state = states[key]
+        removed = [states[key] for key in states.keys() - {spec.key for spec in specs}]
+        by_identity = {state.spec.instance.identity: state for state in removed if state.spec.instance}
+        for state in removed:
             if state.phase is RegistrationPhase.ACTIVE:
                 state.leave()
                 self._state_changed(state)
@@ -322,11 +323,13 @@ class RegistrationSet(_Registrar):
         for spec in specs:
             if spec.key not in states:
                 self._add(spec)
-                continue
             state = states[spec.key]
+            is_new_here = not state.revision or state.spec.instance != spec.instance
             if state in self._draining:
                 self._draining.pop(state).cancel()
             state.change(spec)
+            if is_new_here and spec.instance and spec.instance.identity in by_identity:
+                state.take_over_from(by_identity[spec.instance.identity])
 
     async def until_ready(self, *, must_pass: bool) -> None:
         """Wait until the cluster has a result of each check. Call this before :meth:`begin`.

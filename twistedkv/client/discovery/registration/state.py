@@ -155,6 +155,13 @@ class RegistrationState:
             self.spec, self.phase = spec, RegistrationPhase.ACTIVE
             self.health.run(spec.checks, is_trusted=is_active and self.health.is_passing)
 
+    def take_over_from(self, earlier: RegistrationState) -> None:
+        """Learn the maintenance keys from the state of the same instance under its earlier key.
+
+        Otherwise the write of the new keys would fail its comparison, in the transaction that deletes the old ones.
+        """
+        self._known |= {key: pair for key, pair in earlier._known.items() if key in self.spec.status_keys}
+
     def leave(self) -> None:
         """Stop the checks, and give up the key."""
         self.phase = RegistrationPhase.LEAVING
