@@ -262,7 +262,8 @@ class AgentRegistry(PersistentTask):
             next((status.instance for status in remaining), None),
         )
         for definition in definitions:
-            self.services[definition.id] = self._local(definition, tuple(self._resumed_checks(definition)))
+            checks = tuple(self._resumed_check(definition, check) for check in definition.checks)
+            self.services[definition.id] = self._local(definition, checks)
         self._publish()
         await self._ttls.save(self._owners.keys() - self._ttls.states.keys())  # Release 1.1 has not stored them.
 
@@ -274,22 +275,32 @@ class AgentRegistry(PersistentTask):
             return None
         return status if status.instance.consul.get("ID") == definition.id else None
 
-    def _resumed_checks(self, definition: ServiceDefinition) -> Iterator[AgentCheck]:
-        """Yield the checks after a restart. To avoid a gap, a probe starts with the result that the catalog shows."""
-        status = self._remaining(definition)
-        results = {result.name: result for result in (status.checks if status else ())}
-        for each in definition.checks:
-            stored, result = self._ttls.states.get(each.id), results.get(each.id)
-            if each.ttl_s and stored is not None:
-                check = self._check(definition, each, stored.status, stored.output)
-                check.deadline_s = min(stored.deadline_s, check.deadline_s)
-            # A TTL check without a stored state has expired, unless release 1.1 has run it.
-            elif status is not None and result is not None and not (each.ttl_s and status.instance.node):
-                check = self._check(definition, each, status_of(result), result.output)
-            else:
-                check = self._check(definition, each, CRITICAL, "")
-            check.critical_since_s += each.ttl_s  # The next heartbeat may take that long.
-            yield check
+    def _resumed_check(self, service: ServiceDefinition, definition: CheckDefinition) -> AgentCheck:
+        """A check after a restart of the agent. The first row that applies gives its status and output.
+
+        =====  ===================================  ==========================================================
+        Check  The earlier process has left         The check starts with
+        =====  ===================================  ==========================================================
+        TTL    a state in the :class:`TTLStore`     that state and its deadline
+        TTL    a report of release 1.1              the reported result, because 1.1 stored no states
+        probe  a report                             the reported result, so that a quick restart leaves no gap
+        any    none of these, because they expired  ``critical``
+        =====  ===================================  ==========================================================
+        """
+        is_ttl, stored = bool(definition.ttl_s), self._ttls.states.get(definition.id)
+        report = self._remaining(service)
+        is_from_1_1 = report is not None and not report.instance.node
+        reported = {result.name: result for result in report.checks}.get(definition.id) if report else None
+        if is_ttl and stored is not None:
+            check = self._check(service, definition, stored.status, stored.output)
+            check.deadline_s = min(stored.deadline_s, check.deadline_s)
+        elif reported is not None and (is_from_1_1 or not is_ttl):
+            check = self._check(service, definition, status_of(reported), reported.output)
+        else:
+            check = self._check(service, definition, CRITICAL, "")
+        # The next heartbeat may take a whole TTL, so the time until deregistration starts after that.
+        check.critical_since_s += definition.ttl_s
+        return check
 
     # --- addresses that several instances share ----------------------------------------------------------------------
 
