@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import re
 from base64 import b64encode
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 from urllib.parse import unquote_to_bytes
@@ -56,6 +56,16 @@ _UNSUPPORTED_IN_CHECKS: Final = {
 _UNSUPPORTED_IN_SERVICES: Final = {
     **dict.fromkeys(("Kind", "Connect", "Proxy"), "there is no service mesh"),
     **dict.fromkeys(("SocketPath", "Ports"), "use Address and Port"),
+}
+# The fields that Consul acts on and the agent does not: why, and the values that would make no difference.
+_IGNORED: Final = {
+    "Namespace": ("there are no namespaces", ("default",)),
+    "Partition": ("there are no partitions", ("default",)),
+    "Locality": ("there is no service mesh", ()),
+    "Method": ("an HTTP check sends GET", ("get",)),
+    "SuccessBeforePassing": ("a check passes after one success", ("1",)),
+    "FailuresBeforeWarning": ("a check keeps its status until FailuresBeforeCritical is reached", ()),
+    "OutputMaxSize": ("the output of a check is limited to a kilobyte", ()),
 }
 
 
@@ -171,6 +181,16 @@ class ServiceDefinition:
         }
         del fields["CheckLabels"]
         return json.dumps(fields).encode()
+
+
+def ignored_fields(fields: JSONObject) -> Iterator[tuple[str, str]]:
+    """The name of each field of a valid service or check that has no effect, and the reason."""
+    # An empty object asks for a sidecar with the default settings.
+    if isinstance(fields.raw("Connect"), dict) and fields.object("Connect").raw("SidecarService") is not None:
+        yield "SidecarService", "there is no service mesh, so no sidecar is registered"
+    for name, (reason, harmless) in _IGNORED.items():
+        if fields.has(name) and str(fields.raw(name)).lower() not in harmless:
+            yield name, reason
 
 
 def status_of(result: CheckResult) -> str:
