@@ -32,6 +32,7 @@ _REPAIR_PAUSE_S: Final = 0.05  # This pause limits the writes if another program
 _OUTAGE_PAUSE_S: Final = 0.25
 # The timeout of the final cleanup if an outage has already prevented the instances from leaving.
 _LAST_ATTEMPT_S: Final = 1.0
+_STRAY_INTERVAL_S: Final = 5.0  # No watch covers the keys of removed registrations, so the leases are polled for them.
 
 _OneCheck = Check | str | Callable[[], object]
 Checks = _OneCheck | Iterable[_OneCheck] | None
@@ -354,6 +355,15 @@ class RegistrationSet(_Registrar):
         except KVError as error:
             self._has_failed_to_leave = True
             _log.warn("cannot leave now, so requests may still arrive: {error}", error=error)
+
+    async def _attempt(self) -> None:
+        await first_of(Deferred.fromCoroutine(super()._attempt()), Deferred.fromCoroutine(self._delete_strays()))
+
+    async def _delete_strays(self) -> None:
+        while True:
+            await deferLater(self._channel.reactor, _STRAY_INTERVAL_S)
+            with suppress(KVError):  # The other writes report outages and missing permissions.
+                await self._writer.delete_strays()
 
     def _halt(self) -> None:
         super()._halt()

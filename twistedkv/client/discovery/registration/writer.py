@@ -11,9 +11,12 @@ from twisted.internet.defer import Deferred, DeferredList, DeferredLock
 from twisted.python.failure import Failure
 
 from twistedkv.client.concurrency.lease import Lease
+from twistedkv.client.discovery.instances import SERVICES
 from twistedkv.client.discovery.registration.access import RegistrationPermissions, ServiceAccess, registration_denied
 from twistedkv.client.discovery.registration.state import RegistrationPhase, RegistrationSpec, RegistrationState
+from twistedkv.client.discovery.statuses import STATUSES
 from twistedkv.client.kv.grants import revoke_lease
+from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import (
     KVError,
@@ -24,8 +27,8 @@ from twistedkv.errors import (
     RequestTooLargeError,
     TooManyOpsError,
 )
-from twistedkv.pb.methods import LEASE_REVOKE, TXN
-from twistedkv.pb.rpc_pb2 import LeaseRevokeRequest, RequestOp, TxnRequest
+from twistedkv.pb.methods import LEASE_REVOKE, LEASE_TIME_TO_LIVE, TXN
+from twistedkv.pb.rpc_pb2 import LeaseRevokeRequest, LeaseTimeToLiveRequest, RequestOp, TxnRequest
 from twistedkv.scheduling.slices import in_slices
 
 # The most registrations in one transaction. With five comparisons for each, this stays below the default
@@ -73,6 +76,7 @@ class RegistrationWriter:
         self._due: dict[RegistrationState, None] = {}  # The dictionary serves as an ordered set.
         self._heard: dict[RegistrationState, int] = {}  # The revision of the last change that a watch has reported.
         self._own_leases: set[int] = set()  # All leases that may have keys, even those that this client has given up.
+        self._leases_of_removed: set[int] = set()  # The leases at the time of the last removal of a registration.
         self.states: dict[bytes, RegistrationState] = {}
         self.permissions = RegistrationPermissions(channel)
         self.lease = _SharedLease(channel, ttl_s)
@@ -116,6 +120,11 @@ class RegistrationWriter:
         """Let the next :meth:`flush` compare the keys of a registration, even if it has nothing to write."""
         self.mark(state, _ANY_REVISION)
 
+    def invalidate_all(self) -> None:
+        """Let the next :meth:`flush` compare the keys of all registrations."""
+        for state in self.states.values():
+            self.invalidate(state)
+
     async def flush(self) -> None:
         """Write all that is due. What has failed stays due.
 
@@ -126,7 +135,7 @@ class RegistrationWriter:
         async with self._lock:
             await self._probe_permissions(self.permissions.due())
             if not self.lease.is_alive:
-                self._mark_all()
+                self.invalidate_all()
             while True:
                 batch = await self._next_batch()
                 if not batch:
@@ -137,6 +146,17 @@ class RegistrationWriter:
                 await self._revoke(self.retired_leases)
         if self.states and all(self._access(state) is ServiceAccess.NONE for state in self.states.values()):
             raise registration_denied(state.spec for state in self.states.values())
+
+    async def delete_strays(self) -> None:
+        """Delete the keys of removed registrations that a restore has attached to our leases again. Raises KVError."""
+        for lease_id in self._leases_of_removed & {self.lease.id, self._long_lease.id}:
+            lease = await self._channel.unary(LEASE_TIME_TO_LIVE, LeaseTimeToLiveRequest(ID=lease_id, keys=True))
+            async with self._lock:
+                used = {key for state in self.states.values() for key in (state.spec.key, *state.spec.status_keys)}
+                strays = [Key(key) for key in lease.keys if key not in used and key.startswith((SERVICES, STATUSES))]
+                deletions = [TxnRequest(compare=[key.lease == lease_id], success=[key.delete()]) for key in strays]
+                for batch in in_slices([RequestOp(request_txn=deletion) for deletion in deletions], _MAX_BATCH):
+                    await self._channel.unary(TXN, TxnRequest(success=batch))
 
     async def revoke(self) -> None:
         """Delete all keys that have one of our leases."""
@@ -182,10 +202,6 @@ class RegistrationWriter:
         if self.permissions.limits:
             self.permissions.keep_only(self.specs_by_service())
 
-    def _mark_all(self) -> None:
-        for state in self.states.values():
-            self.invalidate(state)
-
     def _access(self, state: RegistrationState) -> ServiceAccess:
         return self.permissions.of(state.spec.service)
 
@@ -219,6 +235,7 @@ class RegistrationWriter:
         state.log_if_taken(self._own_leases)
         if state.phase is RegistrationPhase.GONE:
             del self.states[state.spec.key]
+            self._leases_of_removed = {self.lease.id, self._long_lease.id} - {0}
 
     async def _replace_lease(self) -> None:
         self.lease.abandon()
@@ -228,7 +245,7 @@ class RegistrationWriter:
         self.lease = _SharedLease(self._channel, self.lease.ttl_s)
         await self.lease.grant()
         self._own_leases.add(self.lease.id)
-        self._mark_all()
+        self.invalidate_all()
 
     async def _write(self, batch: Sequence[_Write]) -> None:
         try:
@@ -294,7 +311,7 @@ class RegistrationWriter:
             if self._access(state) is ServiceAccess.NO_STATUS:
                 state.forget_status()
         if not self.lease.is_alive:
-            self._mark_all()
+            self.invalidate_all()
         return bool(changed)
 
 

@@ -4,4 +4,5 @@
 through ``nodekeys``, and stores their definitions through ``pending``, in the order that ``changequeue`` keeps.
 ``checks`` holds the state of each check, which ``ttlstore`` stores for TTL checks. ``details`` is the part of a
 definition that other agents need, such as the ID. ``maintenance`` disables single instances.
+``restoreguard`` corrects the stored keys after a restore of the cluster.
 """

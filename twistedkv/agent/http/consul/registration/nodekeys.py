@@ -18,10 +18,11 @@ from twistedkv.client.discovery.nodes import node_keys, retained_key, retained_r
 from twistedkv.client.discovery.registration import RegistrationSet, RegistrationSpec
 from twistedkv.client.discovery.registration.access import RegistrationPermissions
 from twistedkv.client.discovery.statuses import STATUSES, CheckResult, HealthReport, report_key
+from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError, PermissionDeniedError
-from twistedkv.pb.methods import RANGE
-from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.pb.methods import RANGE, TXN
+from twistedkv.pb.rpc_pb2 import RangeRequest, TxnRequest
 from twistedkv.scheduling.deferreds import all_of
 
 LEASE_TTL_S: Final = 10
@@ -92,6 +93,17 @@ class NodeRegistrations(RegistrationSet):
             self._writer.retired_leases |= self._earlier_leases
             self._earlier_leases = set()
             self._wake_in(0)
+
+    def compare_all(self) -> None:
+        """Compare all keys with the cluster again."""
+        self._writer.invalidate_all()
+        self._wake_in(0)
+
+    async def forget(self, instance: Instance) -> None:
+        """Delete the retained report of an instance that this agent does not have. Raises KVError."""
+        keys = (retained_key(instance, key) for key in (instance.key, SERVICES + instance.identity.path))
+        with suppress(PermissionDeniedError):
+            await self._channel.unary(TXN, TxnRequest(success=[Key(key).delete() for key in keys]))
 
     async def leave_catalog(self) -> None:
         """Delete the retained keys after the end of the block, so that the node does not count as dead."""

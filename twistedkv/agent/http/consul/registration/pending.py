@@ -14,8 +14,10 @@ from typing import Final
 from twisted.internet.defer import Deferred
 
 from twistedkv.agent.http.consul.query import ConsulRequestError
+from twistedkv.agent.http.consul.registration.restoreguard import RestoreGuard
 from twistedkv.agent.messages import say
 from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_temporary
 from twistedkv.errors import KVError
@@ -32,7 +34,8 @@ class PendingWrites:
     Each must be safe to repeat, and may only put or delete single keys. The changes of a key keep their order.
     """
 
-    def __init__(self, channel: Channel, catalog: Catalog) -> None:
+    def __init__(self, channel: Channel, catalog: Catalog, guard: RestoreGuard) -> None:
+        self._guard = guard
         self._channel = channel
         self._catalog = catalog
         self._requests: dict[int, TxnRequest] = {}  # The pending transactions by number, oldest first.
@@ -82,12 +85,19 @@ class PendingWrites:
         return True
 
     async def _send(self, request: TxnRequest) -> bool:
+        keys = sorted(set(_changed_keys(request)))
+        reads = [Key(key).get() for key in keys]  # The guard needs the outcome, which can depend on conditions.
+        reading = TxnRequest(compare=request.compare, success=[*request.success, *reads], failure=request.failure)
+        reading.failure.extend(reads if request.compare else ())
         try:
-            await self._channel.unary(TXN, request)
+            response = await self._channel.unary(TXN, reading)
         except KVError as error:
             if not is_temporary(error):
                 raise
             return False
+        found = {pair.key: pair for result in response.responses for pair in result.response_range.kvs}
+        for key in keys:
+            self._guard.record(key, found.get(key), response.header.revision)
         return True
 
 

@@ -35,18 +35,19 @@ from twistedkv.agent.http.consul.registration.details import CheckLabel
 from twistedkv.agent.http.consul.registration.maintenance import disabling, enabling, is_alone
 from twistedkv.agent.http.consul.registration.nodekeys import DEFAULT_RETENTION_S, NodeRegistrations
 from twistedkv.agent.http.consul.registration.pending import PendingWrites
+from twistedkv.agent.http.consul.registration.restoreguard import RestoreGuard
 from twistedkv.agent.http.consul.registration.ttlstore import TTLStore
 from twistedkv.agent.messages import say
 from twistedkv.agent.nodes import NODE_MAINTENANCE, Node, is_shown
 from twistedkv.client.concurrency.task import PersistentTask
-from twistedkv.client.discovery.catalog import Catalog
-from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.catalog import Catalog, StatusChanges
+from twistedkv.client.discovery.instances import Instance, InstanceIdentity
 from twistedkv.client.discovery.nodes import AGENTS, forget_node
 from twistedkv.client.discovery.registration import RegistrationSpec
-from twistedkv.client.discovery.statuses import Maintenance, State, Status, maintenance_keys, report_key
-from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.discovery.statuses import Maintenance, State, Status, maintenance_keys, read_statuses, report_key
 from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import KVError
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
 from twistedkv.scheduling.deferreds import all_of
@@ -54,6 +55,7 @@ from twistedkv.scheduling.deferreds import all_of
 MAX_SERVICES: Final = 1000
 
 _LOAD_TIMEOUT_S: Final = 5.0
+_LAST_CHECK_S: Final = 2.0
 _CATALOG_TIMEOUT_S: Final = 1.0
 _UPKEEP_INTERVAL_S: Final = 1.0
 
@@ -97,8 +99,11 @@ class AgentRegistry(PersistentTask):
         self._catalog = catalog
         self._owners: dict[str, LocalService] = {}  # The service to which each check belongs, by check ID.
         self._registrations = NodeRegistrations(channel, node, retention_s, self._share_addresses)
-        self._ttls = TTLStore(channel, catalog, self.prefix + b"checks/", self._ttl_check)
-        self._writes = PendingWrites(channel, catalog)
+        self._guard = RestoreGuard(channel, node.name, self.prefix, self._restored)
+        self._was_restored = False
+        self._maybe_retired: dict[InstanceIdentity, Instance] = {}
+        self._ttls = TTLStore(channel, catalog, self._guard, self.prefix + b"checks/", self._ttl_check)
+        self._writes = PendingWrites(channel, catalog, self._guard)
         self._changes = ChangeQueue(self._related)
         self._arriving: set[str] = set()  # The IDs of the new services that are being stored.
 
@@ -205,6 +210,10 @@ class AgentRegistry(PersistentTask):
 
     # --- the start and the end ---------------------------------------------------------------------------------------
 
+    async def _persist(self) -> None:
+        self._catalog.subscribe(self._catalog_changed)
+        await super()._persist()
+
     async def _attempt(self) -> None:
         if not self.has_begun:
             await self._load()
@@ -212,6 +221,8 @@ class AgentRegistry(PersistentTask):
             self._succeeded()
             await deferLater(self._channel.reactor, _UPKEEP_INTERVAL_S)
             await self._writes.flush()
+            if self._catalog.is_current:
+                await self._undo_restore()
             await self._ttls.flush()
             self._unshare_addresses()
             abandoned = [service_id for service_id, service in self.services.items() if self._is_abandoned(service)]
@@ -234,13 +245,17 @@ class AgentRegistry(PersistentTask):
     async def leave(self) -> None:
         """End the work, and leave the catalog as a stopped agent of Consul does. Otherwise the node is dead."""
         await self.__aexit__()
+        if self.has_begun:  # Operators often restart the agents right after a restore.
+            with suppress(KVError, defer.TimeoutError):
+                undoing = Deferred.fromCoroutine(self._undo_restore_at_end())
+                await undoing.addTimeout(_LAST_CHECK_S, self._channel.reactor)
         await self._registrations.leave_catalog()
 
     async def _clean_up(self) -> None:
         await self._registrations.__aexit__()
 
     async def _load(self) -> None:
-        pairs = {pair.key: pair async for page in RangeReader(self._channel, self.prefix).pages() for pair in page}
+        pairs = await self._guard.check()
         await self._ttls.load([pairs.pop(key) for key in list(pairs) if key.startswith(self._ttls.prefix)])
         await self._registrations.begin()
         maintenance = pairs.pop(self.prefix + b"maintenance", None)
@@ -301,6 +316,38 @@ class AgentRegistry(PersistentTask):
         # The next heartbeat may take a whole TTL, so the time until deregistration starts after that.
         check.critical_since_s += definition.ttl_s
         return check
+
+    # --- restores of the cluster --------------------------------------------------------------------------------------
+
+    def _catalog_changed(self, changes: StatusChanges) -> None:
+        for identity, status in changes.items():
+            if status is not None and identity.node == self.node.name and identity.service:
+                self._guard.include(maintenance_keys(status.instance) if status.maintenance else ())
+                if status.is_node_down or self._was_restored:
+                    self._maybe_retired[identity] = status.instance
+
+    def _restored(self, key: bytes) -> None:
+        self._ttls.mark_lost(key)
+        self._was_restored = True
+
+    async def _undo_restore(self) -> None:
+        await self._guard.check_if_due()
+        if self._was_restored:  # The watches may not have noticed it.
+            self._registrations.compare_all()
+            self._catalog_changed({status.instance.identity: status for status in await read_statuses(self._channel)})
+            self._was_restored = False
+        # The retained report of an earlier process would show a retired instance as down for days.
+        for identity, instance in list(self._maybe_retired.items()):
+            service = self.services.get(identity.id)
+            if service is None or service.definition.instance.identity != identity:
+                await self._registrations.forget(instance)
+            del self._maybe_retired[identity]
+
+    async def _undo_restore_at_end(self) -> None:
+        await self._guard.check()
+        while self._was_restored and not self._catalog.is_current:  # Until then, no states of checks are stored.
+            await deferLater(self._channel.reactor, _LAST_CHECK_S / 20)
+        await self._ttls.flush()
 
     # --- addresses that several instances share ----------------------------------------------------------------------
 

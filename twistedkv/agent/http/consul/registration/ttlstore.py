@@ -19,6 +19,7 @@ from twistedkv.agent.http.consul.jsonobject import JSONObject
 from twistedkv.agent.http.consul.registration.changequeue import ChangeQueue
 from twistedkv.agent.http.consul.registration.checks import AgentCheck
 from twistedkv.agent.http.consul.registration.definitions import CRITICAL, checked_status
+from twistedkv.agent.http.consul.registration.restoreguard import RestoreGuard
 from twistedkv.agent.messages import say
 from twistedkv.client.concurrency.lease import renew_once
 from twistedkv.client.discovery.catalog import Catalog
@@ -28,8 +29,8 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_temporary
 from twistedkv.errors import KVError, LeaseNotFoundError
 from twistedkv.pb.kv_pb2 import KeyValue
-from twistedkv.pb.methods import LEASE_REVOKE, LEASE_TIME_TO_LIVE, PUT
-from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest
+from twistedkv.pb.methods import LEASE_REVOKE, LEASE_TIME_TO_LIVE, PUT, RANGE
+from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest
 from twistedkv.scheduling.deferreds import all_of
 
 
@@ -60,15 +61,22 @@ class TTLStore:
     """
 
     def __init__(
-        self, channel: Channel, catalog: Catalog, prefix: bytes, find: Callable[[str], AgentCheck | None]
+        self,
+        channel: Channel,
+        catalog: Catalog,
+        guard: RestoreGuard,
+        prefix: bytes,
+        find: Callable[[str], AgentCheck | None],
     ) -> None:
         self.prefix = prefix
         self.states: dict[str, StoredState] = {}
         self._channel = channel
         self._catalog = catalog
+        self._guard = guard
         self._find = find
         self._queue = ChangeQueue(lambda names: names)
         self._unsaved: set[str] = set()  # The IDs of the checks that an outage has kept from being saved.
+        self._lost: set[str] = set()  # The IDs of the checks that need a new key and a new lease.
         self._last_rejection = ""
 
     async def load(self, pairs: Iterable[KeyValue]) -> None:
@@ -80,10 +88,16 @@ class TTLStore:
         saving = [self._queue.run({check_id}, partial(self._try_to_save, check_id)) for check_id in check_ids]
         return Deferred.fromCoroutine(all_of(saving))
 
+    def mark_lost(self, key: bytes) -> None:
+        """Let :meth:`flush` write a key again, if it belongs to a stored state."""
+        check_id = key.removeprefix(self.prefix).decode(errors="replace")
+        if check_id in self.states:
+            self._lost.add(check_id)
+
     async def flush(self) -> None:
         """Store what has changed during an outage. Delete expired states, whose leases a new leader has extended."""
         if self._catalog.is_current:
-            unsaved, self._unsaved = self._unsaved, set()
+            unsaved, self._unsaved = self._unsaved | self._lost, set()
             now_s = self._channel.reactor.seconds()
             await self.save(unsaved | {name for name, state in self.states.items() if state.deadline_s <= now_s})
 
@@ -111,6 +125,9 @@ class TTLStore:
                 say(f"cannot store the state of the check {check_id}, so a restart would lose it: {error}")
 
     async def _save(self, check_id: str) -> None:
+        if check_id in self._lost:
+            await self._delete(check_id)
+            self._lost.discard(check_id)
         check, stored = self._find(check_id), self.states.get(check_id)
         if check is None or (check.status == CRITICAL and not check.result.output):  # A restart has the same result.
             return await self._delete(check_id)
@@ -126,7 +143,8 @@ class TTLStore:
         # A later change of the output alone is not stored, because the output may differ with each heartbeat.
         if status != stored.status or (output and not stored.output):
             key, value = self.prefix + check_id.encode(), orjson.dumps({"Status": status, "Output": output})
-            await self._channel.unary(PUT, PutRequest(key=key, value=value, lease=stored.lease_id))
+            response = await self._channel.unary(PUT, PutRequest(key=key, value=value, lease=stored.lease_id))
+            self._guard.record(key, KeyValue(value=value, lease=stored.lease_id), response.header.revision)
             self.states[check_id] = replace(stored, status=status, output=output)
         if replaced is not None:
             await self._revoke(replaced)
@@ -139,6 +157,9 @@ class TTLStore:
     async def _delete(self, check_id: str) -> None:
         if check_id in self.states:
             await self._revoke(self.states[check_id])
+            key = self.prefix + check_id.encode()  # It remains if another process of this node has replaced it.
+            response = await self._channel.unary(RANGE, RangeRequest(key=key))
+            self._guard.record(key, next(iter(response.kvs), None), response.header.revision)
             del self.states[check_id]
 
     async def _revoke(self, stored: StoredState) -> None:
