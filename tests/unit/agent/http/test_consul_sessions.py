@@ -1,10 +1,13 @@
 """Sessions and locks of Consul's API. tests/system/cli/test_consul_locks.py compares them with Consul."""
 
+import json
+from pathlib import Path
+
 from tests.support.discovery.keysagent import KeysCase, operation
 from twistedkv.agent.http.consul.keys.table import KeyOrPrefix
-from twistedkv.agent.http.consul.sessions import store
-from twistedkv.pb.methods import LEASE_LEASES, LEASE_REVOKE
-from twistedkv.pb.rpc_pb2 import LeaseLeasesRequest, LeaseRevokeRequest
+from twistedkv.agent.http.consul.sessions import boot, store
+from twistedkv.pb.methods import LEASE_LEASES, LEASE_REVOKE, PUT
+from twistedkv.pb.rpc_pb2 import LeaseLeasesRequest, LeaseRevokeRequest, PutRequest
 
 
 class SessionsCase(KeysCase):
@@ -90,7 +93,7 @@ class LifetimeTests(SessionsCase):
         self.expire(sessions[1])
         self.cluster.advance(45)
         self.assertEqual([self.exists(each) for each in sessions], [False] * 2 + [True] * 98)
-        self.assertEqual((len(self.sessions._kept), len(streams) < 200), (98, True))
+        self.assertEqual((len(self.sessions._kept), len(streams) < 250), (98, True))
 
     def test_destroyed_session_leaves_nothing(self):
         self.patch(store, "MAX_KEPT_SESSIONS", 1)
@@ -130,6 +133,90 @@ class LifetimeTests(SessionsCase):
         for method, target in (("PUT", "session/create"), ("GET", "session/list"), ("PUT", "txn")):
             self.assertEqual(self.get(target, method=method).status, 403)
             self.assertEqual(self.get(f"{target}?token=secret", method=method, field="Origin: http://a").status, 403)
+
+
+class SessionAdoptionTests(SessionsCase):
+    def setUp(self):
+        self.boot_file = Path(self.mktemp())
+        self.boot_file.write_text("first")
+        self.patch(boot, "_ID_FILE", self.boot_file)
+        self.patch(store, "uptime_s", lambda: 1000)
+        super().setUp()
+        self.patch(store, "say", self.said.append)
+
+    def return_after(self, away_s):
+        self.stop()
+        self.cluster.advance(away_s)
+        self.restart()
+        self.cluster.advance(0.1)
+
+    def session_of_1_2(self):
+        session = self.session()
+        pair = self.stored(f"consul/sessions/{session}")
+        fields = json.loads(pair.value)
+        del fields["BootID"]
+        self.call(PUT, PutRequest(key=pair.key, value=json.dumps(fields).encode(), lease=pair.lease))
+        return session
+
+    def test_reboot_ends_sessions_with_the_check_and_starts_the_lock_delay(self):
+        sessions = [self.session(TTL=ttl) for ttl in ("", "15s", "1h")]
+        unchecked = self.session(Checks=[])
+        self.acquire(sessions[0])
+        self.boot_file.write_text("second")
+        self.return_after(1)
+        self.cluster.advance(4)
+        self.assertEqual(([self.renew(each) for each in sessions], self.acquire(unchecked)), ([404] * 3, False))
+        self.cluster.advance(16)
+        self.assertTrue(self.acquire(unchecked))
+
+    def test_limit_of_the_absence_does_not_depend_on_the_age_of_the_session(self):
+        for age_s in (1.5, 8.5):
+            for away_s in (19.9, 21.5):
+                session = self.session()
+                self.cluster.advance(age_s)
+                self.return_after(away_s)
+                self.assertEqual(self.exists(session), away_s < 20)
+
+    def test_session_created_during_the_start_does_not_hide_the_absence(self):
+        old = self.session()
+        self.stop()
+        self.cluster.advance(23)
+        self.create()
+        new = self.session()
+        self.start()
+        self.assertEqual((self.exists(old), self.exists(new)), (False, True))
+
+    def test_long_pause_is_an_absence(self):
+        session = self.session()
+        self.cluster.advance(2.5)
+        self.cluster.reactor.advance(23)
+        self.cluster.advance(3)
+        self.assertFalse(self.exists(session))
+
+    def test_session_of_1_2_survives_the_upgrade_but_not_the_next_reboot(self):
+        session = self.session_of_1_2()
+        self.return_after(28)  # 1.2 may have renewed it 10 s before it stopped.
+        self.assertTrue(self.exists(session))
+        self.boot_file.write_text("second")
+        self.return_after(5)
+        self.assertFalse(self.exists(session))
+
+    def test_uptime_replaces_a_missing_boot_id(self):
+        session = self.session()
+        self.boot_file.unlink()
+        self.return_after(10)
+        self.assertTrue(self.exists(session))
+        self.patch(store, "uptime_s", lambda: 5)
+        self.return_after(10)
+        self.assertFalse(self.exists(session))
+
+    def test_running_machine_with_the_same_name_keeps_its_sessions(self):
+        session = self.session()
+        self.boot_file.write_text("second")
+        other = self.run_now(store.ClusterSessions(self.channel(), "n1").__aenter__())
+        self.cluster.advance(35)
+        self.run_now(other.__aexit__())
+        self.assertTrue(self.exists(session))
 
 
 class LockTests(SessionsCase):

@@ -32,6 +32,7 @@ class Session:
         ttl: as the client has written it; empty or zero for none.
         needs_node: whether the session ends when its machine dies.
         ttl_lease: a second lease for the TTL, if the agent renews the first one; otherwise 0.
+        boot_id: that of the agent's machine; empty if an agent of 1.2 has stored the session.
     """
 
     name: str
@@ -41,6 +42,7 @@ class Session:
     behavior: str
     needs_node: bool
     ttl_lease: int = 0
+    boot_id: str = ""
 
     @classmethod
     def parse(cls, body: bytes, node: str) -> Session:
@@ -59,7 +61,8 @@ class Session:
         with suppress(ValueError, ConsulRequestError):
             if stored.lease:
                 fields = JSONObject.parse(stored.value)
-                return replace(cls._parse(fields, ""), ttl_lease=fields.number("TTLLease", _MAX_INT64))
+                ttl_lease = fields.number("TTLLease", _MAX_INT64)
+                return replace(cls._parse(fields, ""), ttl_lease=ttl_lease, boot_id=fields.text("BootID"))
         return None
 
     @classmethod
@@ -98,7 +101,7 @@ class Session:
         }
 
     def encoded(self) -> bytes:
-        return orjson.dumps(self.fields() | {"TTLLease": self.ttl_lease})
+        return orjson.dumps(self.fields() | {"TTLLease": self.ttl_lease, "BootID": self.boot_id})
 
 
 def _lock_delay_ns(fields: JSONObject) -> int:

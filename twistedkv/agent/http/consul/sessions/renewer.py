@@ -2,6 +2,8 @@
 
 Unlike a :class:`~twistedkv.client.concurrency.lease.Lease`, it gives a lease up only if a server says that it has
 ended. After an outage, a new leader gives each lease its whole TTL again.
+
+The newest leases are renewed every second, so their remaining TTL tells the next process when this one has stopped.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from twistedkv.scheduling.deferreds import all_of
 
 _STREAMS: Final = 32  # A follower of etcd forwards the renewals of one stream one at a time.
 _ROUND_S: Final = 1.0
+_NEWEST: Final = 4  # One would not be enough, because it may be revoked while no process runs.
 
 
 class LeaseRenewer:
@@ -40,15 +43,19 @@ class LeaseRenewer:
     def discard(self, lease: int) -> None:
         self._due_s.pop(lease, None)
 
-    async def run(self) -> None:
-        """Renew the leases until this is cancelled. Each round also repeats the renewals that have failed."""
+    async def run(self, max_pause_s: float) -> None:
+        """Renew the leases, and return if the process was paused for too long. Each round repeats failed renewals."""
         clock = self._channel.reactor
         while True:
-            due = [lease for lease, due_s in self._due_s.items() if due_s <= clock.seconds() + _ROUND_S]
+            next_round_s = clock.seconds() + _ROUND_S
+            due = [lease for lease, due_s in self._due_s.items() if due_s <= next_round_s]
+            newest = [lease for lease in list(self._due_s)[-_NEWEST:] if lease not in due]
             self._channel.random.shuffle(due)  # A refused renewal ends its stream, so the next ones must vary.
-            shares = filter(None, (due[first::_STREAMS] for first in range(_STREAMS)))
+            shares = filter(None, (newest, *(due[first::_STREAMS] for first in range(_STREAMS))))
             await all_of([Deferred.fromCoroutine(self._renew(share)) for share in shares])
             await deferLater(clock, _ROUND_S)
+            if clock.seconds() > next_round_s + max_pause_s:
+                return
 
     async def _renew(self, leases: Sequence[int]) -> None:
         clock = self._channel.reactor

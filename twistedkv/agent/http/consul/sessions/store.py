@@ -9,15 +9,19 @@ no TTL, ``serfHealth``      :data:`NODE_LEASE_S`       the agent
 long TTL, ``serfHealth``    :data:`NODE_LEASE_S`       the agent, as long as the client renews a second lease
 no TTL, no check            does not expire            nobody
 =========================== ========================== ======================================================
+
+An agent that starts adopts its node's sessions with ``serfHealth``, unless the machine has rebooted or the agent was
+away for more than :data:`MAX_ABSENCE_S`. The cluster measures the absence: if the freshest lease has 5 of its 30 s
+left, the agent was away for 25 s. A new leader restarts all TTLs, so an outage of the cluster does not count.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from http import HTTPStatus
-from typing import Final
+from typing import Any, Final
 from uuid import uuid4
 
 from twisted.internet import defer
@@ -26,9 +30,11 @@ from twisted.internet.task import deferLater
 
 from twistedkv.agent.http.consul.keys.table import KeyOrPrefix, StoredKey
 from twistedkv.agent.http.consul.query import ConsulRequestError
+from twistedkv.agent.http.consul.sessions.boot import are_different_boots, boot_id, uptime_s
 from twistedkv.agent.http.consul.sessions.definitions import Session
 from twistedkv.agent.http.consul.sessions.releases import release_due
 from twistedkv.agent.http.consul.sessions.renewer import LeaseRenewer
+from twistedkv.agent.messages import say
 from twistedkv.client.concurrency.lease import renew_once
 from twistedkv.client.concurrency.task import PersistentTask
 from twistedkv.client.kv.grants import grant_lease, revoke_lease
@@ -43,9 +49,11 @@ from twistedkv.scheduling.deferreds import all_of, first_of
 from twistedkv.scheduling.slices import in_slices
 
 NODE_LEASE_S: Final = 30
+MAX_ABSENCE_S: Final = 20
 MAX_KEPT_SESSIONS: Final = 10_000  # The agent renews at most this many.
 
 _INTERVAL_S: Final = NODE_LEASE_S / 3
+_RECENT_S: Final = 3  # A running agent has renewed some lease within this time.
 _CONCURRENT_CHECKS: Final = 100
 _LONGEST_LEASE_S: Final = 9_000_000_000  # This is the server's limit, 285 years.
 
@@ -71,6 +79,8 @@ class ClusterSessions(PersistentTask):
         super().__init__(channel, "read the sessions")
         self.node = node
         self._kept: dict[int, StoredSession] = {}  # The sessions that this agent renews, by their leases.
+        self._boot_id = boot_id()
+        self._new: set[str] = set()  # The IDs of the sessions that were created before the agent has begun.
         self._renewer = LeaseRenewer(channel, _INTERVAL_S, self._forget)
 
     async def create(self, session: Session) -> str:
@@ -83,6 +93,9 @@ class ClusterSessions(PersistentTask):
             for ttl_s in _lease_ttls_s(session):
                 leases.append((await grant_lease(self._channel, LeaseGrantRequest(TTL=ttl_s)))[0].ID)
             session = replace(session, ttl_lease=leases[1]) if len(leases) > 1 else session
+            session = replace(session, boot_id=self._boot_id)
+            if not self.has_begun:
+                self._new.add(session_id)
             request = PutRequest(key=SESSIONS + session_id.encode(), value=session.encoded(), lease=leases[0])
             revision = (await self._channel.unary(PUT, request)).header.revision
         except (KVError, CancelledError):
@@ -109,7 +122,7 @@ class ClusterSessions(PersistentTask):
         reader = RangeReader(self._channel, SESSIONS + session_id.encode(), is_prefix=not session_id)
         found = [
             StoredSession(
-                pair.key.removeprefix(SESSIONS).decode(errors="replace"), session, pair.lease, pair.mod_revision
+                pair.key.removeprefix(SESSIONS).decode(errors="replace"), session, pair.lease, pair.create_revision
             )
             async for pair in reader.pairs()
             if (session := Session.of(StoredKey.of(pair)))
@@ -135,12 +148,66 @@ class ClusterSessions(PersistentTask):
         return False
 
     async def _attempt(self) -> None:
+        earlier = []
         with suppress(PermissionDeniedError):  # Sessions are optional. Each request for one reports this error.
-            for found in (await self.read())[0]:
-                if found.session.node == self.node:
-                    self._keep(found)
+            earlier = [found for found in await self._read_own() if found.session.needs_node]
+        rebooted = [found for found in earlier if are_different_boots(found.session.boot_id, self._boot_id)]
+        adopted = [found for found in earlier if not are_different_boots(found.session.boot_id, self._boot_id)]
+        if await self._was_away(adopted):
+            await self._end(adopted, "the agent was away for too long")
+            adopted = []
+        for found in adopted:
+            self._keep(found)
         self._succeeded()
-        await first_of(Deferred.fromCoroutine(self._renewer.run()), Deferred.fromCoroutine(self._destroy_expired()))
+
+        async def maintain() -> None:
+            await _for_each([found for found in adopted if not found.session.boot_id], self._store_boot_id)
+            with suppress(KVError):  # These sessions also expire, because they are not renewed.
+                await self._end_rebooted(rebooted)
+            await self._destroy_expired()
+
+        await first_of(*map(Deferred.fromCoroutine, (self._renewer.run(MAX_ABSENCE_S), maintain())))
+
+    async def _read_own(self) -> list[StoredSession]:
+        """Return this node's sessions except for the new ones, oldest first."""
+        own = [found for found in (await self.read())[0] if found.session.node == self.node]
+        return sorted((found for found in own if found.id not in self._new), key=lambda found: found.revision)
+
+    async def _idle_s(self, sessions: Sequence[StoredSession]) -> int | None:
+        """The time since an agent has renewed any of these sessions, rounded up; None if they need no agent."""
+        newest = [found.lease for found in sessions if _is_kept(found.session)][-_CONCURRENT_CHECKS:]
+        calls = [self._channel.unary(LEASE_TIME_TO_LIVE, LeaseTimeToLiveRequest(ID=lease)) for lease in newest]
+        leases = await all_of([Deferred.fromCoroutine(call) for call in calls])
+        return min((lease.grantedTTL - lease.TTL for lease in leases if lease.TTL >= 0), default=None)
+
+    async def _was_away(self, sessions: Sequence[StoredSession]) -> bool:
+        idle_s = await self._idle_s(sessions) or 0
+        # The last renewal was up to a second before the agent stopped; with 1.2, up to a whole interval.
+        margin_s = 1 if all(found.session.boot_id for found in sessions) else _INTERVAL_S
+        return idle_s > min(MAX_ABSENCE_S + margin_s, uptime_s() + 1)  # The uptime shows a reboot without a boot ID.
+
+    async def _store_boot_id(self, found: StoredSession) -> None:
+        value = replace(found.session, boot_id=self._boot_id).encoded()
+        with suppress(KVError):  # The session works without it.
+            await self._channel.unary(PUT, PutRequest(key=SESSIONS + found.id.encode(), value=value, ignore_lease=True))
+
+    async def _end_rebooted(self, sessions: Sequence[StoredSession]) -> None:
+        """End the sessions of another boot, unless they belong to a running machine that has the same node name."""
+        for _ in range(2 * _RECENT_S):
+            idle_s = await self._idle_s(sessions)
+            if idle_s is None or idle_s > _RECENT_S:
+                await self._end(sessions, "the machine has rebooted")
+                return
+            await deferLater(self._channel.reactor, 1)
+
+    async def _end(self, sessions: Sequence[StoredSession], reason: str) -> None:
+        async def end(found: StoredSession) -> None:
+            say(f"ending the session {found.id}, because {reason}")
+            self._forget(found.lease)
+            with suppress(PermissionDeniedError):  # It has locked a key through an agent with other permissions.
+                await self._destroy(found)
+
+        await _for_each(sessions, end)
 
     async def _clean_up(self) -> None:
         """Leave the sessions to expire, because applications keep their locks while the agent restarts."""
@@ -159,8 +226,7 @@ class ClusterSessions(PersistentTask):
         while True:
             await deferLater(self._channel.reactor, _INTERVAL_S)
             with_ttl = [found for found in self._kept.values() if found.session.ttl_lease]
-            for batch in in_slices(with_ttl, _CONCURRENT_CHECKS):
-                await all_of([Deferred.fromCoroutine(self._destroy_if_expired(found)) for found in batch])
+            await _for_each(with_ttl, self._destroy_if_expired)
 
     async def _destroy_if_expired(self, found: StoredSession) -> None:
         request = LeaseTimeToLiveRequest(ID=found.session.ttl_lease)
@@ -175,6 +241,13 @@ class ClusterSessions(PersistentTask):
         self._forget(found.lease)
         with suppress(KVError):  # The agents that expose the keys also release them.
             await release_due(self._channel, [key.removeprefix(LOCKS) for key in lease.keys if key.startswith(LOCKS)])
+
+
+async def _for_each(
+    sessions: Sequence[StoredSession], act: Callable[[StoredSession], Coroutine[Any, Any, None]]
+) -> None:
+    for batch in in_slices(sessions, _CONCURRENT_CHECKS):
+        await all_of([Deferred.fromCoroutine(act(found)) for found in batch])
 
 
 def _is_kept(session: Session) -> bool:
