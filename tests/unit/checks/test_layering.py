@@ -21,7 +21,7 @@ ORDER = {
     "twistedkv.agent": "messages retries reads listening nodes http dns supervisor templates environment "
     "servicefile registration",
     "twistedkv.agent.dns": "wire hosts answers responder udp service",
-    "twistedkv.agent.http": "blocking replies consul catalog service",
+    "twistedkv.agent.http": "blocking replies connections consul catalog service",
     "twistedkv.client": "methods greenlets transport awaitable asyncioreactor loopthread config kv "
     "concurrency discovery",
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "

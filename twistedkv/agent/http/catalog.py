@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from io import BytesIO
 from ipaddress import ip_address
 from typing import Any, Final
@@ -16,6 +16,7 @@ from twisted.web.resource import Resource
 from twisted.web.server import Request, Site
 
 from twistedkv.agent.http.blocking import MAX_WAIT_S, BlockingQueries
+from twistedkv.agent.http.connections import WRITES, DrainingChannel
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES, ConsulAPI, ConsulSettings
 from twistedkv.agent.http.replies import IDLE_S, reply
 from twistedkv.client.discovery.catalog import Catalog
@@ -58,6 +59,7 @@ class CatalogSite(Site):
     def __init__(self, catalog: Catalog, clock: IReactorTime, consul: ConsulSettings | None = None) -> None:
         super().__init__(_Routes(catalog, clock), _GuardedRequest, timeout=IDLE_S, reactor=clock)
         self.consul = ConsulAPI(catalog, clock, consul or ConsulSettings())
+        self.protocol: Any = partial(DrainingChannel, [])
 
     def getResourceFor(self, request: Any) -> Any:
         return self.consul if request.postpath[:1] == [b"v1"] else super().getResourceFor(request)
@@ -70,6 +72,14 @@ class _GuardedRequest(Request):
     """A request that guards against browsers, and limits its body, which Twisted would keep in a file of any size."""
 
     _room_bytes = 0
+
+    def process(self) -> None:
+        channel: Any = self.channel
+        process = super().process
+        if self.method in WRITES:
+            channel.after_earlier_writes().addCallback(lambda _: None if self._disconnected else process())
+        elif not channel.is_closed:  # Otherwise, the channel discards the request.
+            process()
 
     def render(self, resrc: Any) -> None:
         self.setHeader(b"X-Content-Type-Options", b"nosniff")  # Tags and the output of checks may look like HTML.

@@ -23,7 +23,7 @@ PIECE_BYTES: Final = 64 << 10
 
 
 def reply(request: Request, clock: IReactorTime, body_of: Callable[[Request], Awaitable[bytes]]) -> int:
-    """Start the response, and return ``NOT_DONE_YET``. ``body_of`` is cancelled if the client leaves."""
+    """Start the response, and return ``NOT_DONE_YET``. ``body_of`` is cancelled if the client of a read leaves."""
     is_open = True
 
     async def respond() -> None:

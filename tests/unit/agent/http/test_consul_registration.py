@@ -471,4 +471,4 @@ class AccessTests(RegistrationCase):
             connection = self.site.buildProtocol(None)
             connection.makeConnection(StringTransport())
             connection.dataReceived(f"PUT /v1/agent/x?token={token} HTTP/1.1\r\nContent-Length: 2\r\n\r\n{{".encode())
-            self.assertEqual(connection._channel.requests[0].content.getvalue(), kept)
+            self.assertEqual(connection.requests[0].content.getvalue(), kept)

@@ -1,0 +1,75 @@
+"""Carries out the writes that have arrived on a connection, even if the client has closed it."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from twisted.internet.defer import Deferred, DeferredList
+from twisted.internet.protocol import connectionDone
+from twisted.python.failure import Failure
+from twisted.web.http import HTTPChannel
+
+from twistedkv.agent.messages import say
+from twistedkv.scheduling.deferreds import DeferredGroup
+
+WRITES: Final = (b"PUT", b"DELETE")
+MAX_DRAINING: Final = 1000  # Closed connections need their own limit, because that of the port no longer counts them.
+
+_MAX_AWAITED: Final = 8  # Each of these has waited for earlier ones.
+_MAX_DELAY_S: Final = 1.0
+
+
+class DrainingChannel(HTTPChannel):
+    """A connection whose loss cancels its reads and an incomplete request, but not its writes.
+
+    Args:
+        draining: the closed connections of the site that still have writes, oldest first.
+    """
+
+    factory: Any
+
+    def __init__(self, draining: list[DrainingChannel]) -> None:
+        super().__init__()
+        self.is_closed = False
+        self._draining = draining
+        self._drained = DeferredGroup[None]()
+
+    def connectionMade(self) -> None:
+        super().connectionMade()
+        self._host = super().getHost()
+
+    def getHost(self) -> Any:
+        return self._host  # Each request asks for this address, and a closed socket has none.
+
+    def after_earlier_writes(self) -> Deferred[Any]:
+        """Wait briefly for the writes of closed connections.
+
+        A client may send a release, close, and acquire the key again. If the release were applied last, the client
+        would believe that it holds a lock that is free.
+        """
+        earlier = [] if self.is_closed else self._draining[-_MAX_AWAITED:]
+        waiting = DeferredList([channel._drained.add() for channel in earlier], consumeErrors=True)
+        return waiting.addTimeout(_MAX_DELAY_S, self.factory.reactor)  # A cancelled DeferredList succeeds.
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        self.is_closed = True
+        Deferred.fromCoroutine(self._drain(reason))
+
+    async def _drain(self, reason: Failure) -> None:
+        self._draining.append(self)
+        try:
+            while self._handlingRequest and self.requests:  # The end of a request starts the next pipelined one.
+                request = self.requests[0]
+                if request.method not in WRITES or request.startedWriting:
+                    request.connectionLost(reason)
+                    self.unregisterProducer()
+                    self.requestDone(request)
+                elif len(self._draining) <= MAX_DRAINING:
+                    await request.notifyFinish()
+                else:
+                    say(f"cancelled a write whose client has left, because {MAX_DRAINING} such writes are pending")
+                    break
+        finally:
+            self._draining.remove(self)
+            super().connectionLost(reason)
+            self._drained.fire(None)
