@@ -4,10 +4,12 @@ import json
 from pathlib import Path
 
 from tests.support.discovery.keysagent import KeysCase, operation
+from tests.support.members.services import ServingMember, methods_for_keys
+from tests.support.selection import slow
 from twistedkv.agent.http.consul.keys.table import KeyOrPrefix
 from twistedkv.agent.http.consul.sessions import boot, store
-from twistedkv.pb.methods import LEASE_LEASES, LEASE_REVOKE, PUT
-from twistedkv.pb.rpc_pb2 import LeaseLeasesRequest, LeaseRevokeRequest, PutRequest
+from twistedkv.pb.methods import LEASE_GRANT, LEASE_LEASES, LEASE_REVOKE, PUT
+from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, PutRequest
 
 
 class SessionsCase(KeysCase):
@@ -128,6 +130,15 @@ class LifetimeTests(SessionsCase):
         self.assertEqual(self.finish(waiting[1]).index, index)
         self.assertEqual(self.finish(self.send(f"session/info/{second}?index={index}")).json, [])
 
+    def test_index_is_valid_at_an_agent_that_started_later(self):
+        session = self.session()
+        for path in ("list", "node/n1", f"info/{session}"):
+            index = self.finish(self.send(f"session/{path}")).index
+            self.put("elsewhere", "1")
+            self.restart()
+            queries = [self.send(f"session/{path}?index={each}&wait=1s") for each in (index, index + 100)]
+            self.assertEqual((self.answered(*queries), self.finish(queries[0]).index), ([False, True], index))
+
     def test_token_and_web_pages(self):
         self.restart("secret")
         for method, target in (("PUT", "session/create"), ("GET", "session/list"), ("PUT", "txn")):
@@ -169,6 +180,7 @@ class SessionAdoptionTests(SessionsCase):
         self.cluster.advance(16)
         self.assertTrue(self.acquire(unchecked))
 
+    @slow
     def test_limit_of_the_absence_does_not_depend_on_the_age_of_the_session(self):
         for age_s in (1.5, 8.5):
             for away_s in (19.9, 21.5):
@@ -209,6 +221,27 @@ class SessionAdoptionTests(SessionsCase):
         self.patch(store, "uptime_s", lambda: 5)
         self.return_after(10)
         self.assertFalse(self.exists(session))
+
+    def test_restore_does_not_revive_sessions(self):
+        sessions = [self.session(), self.session(), self.session(Checks=[])]
+        backup = [self.stored(f"consul/sessions/{session}") for session in sessions]
+        self.destroy(sessions[1])
+        self.expire(sessions[2])
+        self.cluster.advance(0.1)
+        self.cluster.stop(1)
+        self.member.stop()
+        self.cluster.advance(3)
+        self.member = self.cluster.member = ServingMember(clock=self.cluster.reactor)
+        self.cluster.methods = {method.path: method for method in methods_for_keys(self.member.member)}
+        channel = self.channel(2)
+        for pair in backup:
+            self.run_now(channel.unary(LEASE_GRANT, LeaseGrantRequest(ID=pair.lease, TTL=30)))
+            for _ in range(3 if pair is backup[-1] else 1):  # The revision catches up before the agent reconnects.
+                self.run_now(channel.unary(PUT, PutRequest(key=pair.key, value=pair.value, lease=pair.lease)))
+        self.cluster.down.clear()
+        self.cluster.advance(3)
+        self.restart()
+        self.assertEqual([self.exists(session) for session in sessions], [True, False, False])
 
     def test_running_machine_with_the_same_name_keeps_its_sessions(self):
         session = self.session()

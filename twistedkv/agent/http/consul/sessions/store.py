@@ -41,8 +41,11 @@ from twistedkv.client.kv.grants import grant_lease, revoke_lease
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import CompactedError, KVError, PermissionDeniedError
 from twistedkv.keyspace.consulkeys import LOCKS, SESSIONS
+from twistedkv.pb.keys import prefix_end
+from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.methods import LEASE_TIME_TO_LIVE, PUT
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, WatchCreateRequest
 from twistedkv.scheduling.deferreds import all_of, first_of
@@ -80,7 +83,9 @@ class ClusterSessions(PersistentTask):
         self.node = node
         self._kept: dict[int, StoredSession] = {}  # The sessions that this agent renews, by their leases.
         self._boot_id = boot_id()
-        self._new: set[str] = set()  # The IDs of the sessions that were created before the agent has begun.
+        self._new: set[str] = set()  # The IDs of the sessions that this agent has created, but not read yet.
+        self._live: set[str] = set()  # The IDs of all sessions as of ``_revision``.
+        self._revision = 0
         self._renewer = LeaseRenewer(channel, _INTERVAL_S, self._forget)
 
     async def create(self, session: Session) -> str:
@@ -94,11 +99,11 @@ class ClusterSessions(PersistentTask):
                 leases.append((await grant_lease(self._channel, LeaseGrantRequest(TTL=ttl_s)))[0].ID)
             session = replace(session, ttl_lease=leases[1]) if len(leases) > 1 else session
             session = replace(session, boot_id=self._boot_id)
-            if not self.has_begun:
-                self._new.add(session_id)
+            self._new.add(session_id)
             request = PutRequest(key=SESSIONS + session_id.encode(), value=session.encoded(), lease=leases[0])
             revision = (await self._channel.unary(PUT, request)).header.revision
         except (KVError, CancelledError):
+            self._new.discard(session_id)
             for lease in leases:
                 Deferred.fromCoroutine(revoke_lease(self._channel, lease)).addErrback(lambda _: None)
             raise
@@ -166,12 +171,51 @@ class ClusterSessions(PersistentTask):
                 await self._end_rebooted(rebooted)
             await self._destroy_expired()
 
-        await first_of(*map(Deferred.fromCoroutine, (self._renewer.run(MAX_ABSENCE_S), maintain())))
+        following = [self._follow()] if self._revision else []  # Without the permission, nothing was read.
+        await first_of(*map(Deferred.fromCoroutine, (self._renewer.run(MAX_ABSENCE_S), maintain(), *following)))
 
     async def _read_own(self) -> list[StoredSession]:
-        """Return this node's sessions except for the new ones, oldest first."""
-        own = [found for found in (await self.read())[0] if found.session.node == self.node]
-        return sorted((found for found in own if found.id not in self._new), key=lambda found: found.revision)
+        """Return this node's sessions except for the new ones, oldest first. Ends those that a restore has revived.
+
+        If a session was created at revision 5, and did not exist at revision 9, only a restore can bring it back.
+        """
+        sessions, revision = await self.read()
+        own = {found for found in sessions if found.session.node == self.node and found.id not in self._new}
+        revived = [found for found in own if found.revision <= self._revision and found.id not in self._live]
+        await self._end(revived, "it had ended before the cluster was restored")
+        self._live, self._revision = {found.id for found in sessions}, revision
+        self._new -= self._live
+        return sorted(own.difference(revived), key=lambda found: found.revision)
+
+    async def _follow(self) -> None:
+        """Track which sessions exist, and read them again after each interruption, which may have been a restore."""
+        while True:
+            try:
+                await self._read_own()
+                request = WatchCreateRequest(key=SESSIONS, range_end=prefix_end(SESSIONS))
+                request.start_revision = self._revision + 1
+                with suppress(CompactedError), Watcher(self._channel, request, is_quiet=True) as watcher:
+                    await first_of(*map(Deferred.fromCoroutine, (self._track(watcher), self._until_lost(watcher))))
+            except KVError as error:
+                await deferLater(self._channel.reactor, 1 if is_outage(error) else _INTERVAL_S)
+
+    async def _track(self, watcher: Watcher) -> None:
+        async for response in watcher:
+            if response.canceled:
+                raise cancel_error(response)
+            for event in response.events:
+                session_id = event.kv.key.removeprefix(SESSIONS).decode(errors="replace")
+                self._new.discard(session_id)
+                self._revision = event.kv.mod_revision
+                if event.type == Event.DELETE:
+                    self._live.discard(session_id)
+                else:
+                    self._live.add(session_id)
+
+    async def _until_lost(self, watcher: Watcher) -> None:
+        """Wait for an interruption. A watch that resumes misses a restore if the revision has caught up since."""
+        while await deferLater(self._channel.reactor, 1, lambda: watcher.is_connected):
+            pass
 
     async def _idle_s(self, sessions: Sequence[StoredSession]) -> int | None:
         """The time since an agent has renewed any of these sessions, rounded up; None if they need no agent."""
@@ -239,6 +283,7 @@ class ClusterSessions(PersistentTask):
         for lease_id in filter(None, (found.lease, found.session.ttl_lease)):
             await revoke_lease(self._channel, lease_id)
         self._forget(found.lease)
+        self._new.discard(found.id)
         with suppress(KVError):  # The agents that expose the keys also release them.
             await release_due(self._channel, [key.removeprefix(LOCKS) for key in lease.keys if key.startswith(LOCKS)])
 
