@@ -36,6 +36,23 @@ class QueueTests(SharedServerCase):
         self.call(pb.DeleteRangeRequest(key=b"backup/20"))  # released, but its lease is still alive
         expect(lock).to_have_count(0)
 
+    def test_consul_locks(self) -> None:
+        """A lock of Consul's API names its session, a lock delay has no holder, and revoking warns of the loss."""
+        self.put("consul/sessions/s1", '{"Name": "<b>deploy</b>", "Node": "n1"}')
+        self.grant(1, ["consul/key-locks/app/leader"], value="s1")
+        self.grant(2, ["consul/key-locks/app/leader/old"])
+        self.grant(3, ["jobs/3"])
+        page = self.open_page(f"{self.address}#/coordination")
+        locks = page.locator(".queue")
+        expect(locks).to_contain_text(["Held by session <b>deploy</b> on n1", "lock delay", "Held by lease"])
+        expect(locks.first).to_contain_text("since 20")
+        by_key = "async () => (await import('./server/api.js')).ask('queues', { names: [btoa('app/leader')] })"
+        self.assertEqual(page.evaluate(by_key)[0]["count"], 1)
+        self.call(pb.DeleteRangeRequest(key=b"consul/key-locks/app/leader/old"))
+        expect(locks).to_have_count(2)
+        page.get_by_role("button", name="Revoke lease 0000000000000001").click()
+        expect(page.get_by_role("dialog")).to_contain_text("loses its lock")
+
     def test_since_when(self) -> None:
         """The time is that at which a program got the lock, not that at which it began to wait. After a compaction, the
         page says that it was earlier."""

@@ -59,5 +59,5 @@ class IncompleteTests(BrowserCase):
         page.get_by_role("link", name="Services", exact=True).click()
         expect(page.locator(".lately .searched")).to_contain_text("revision 4")
         self.press("Search further back")
-        expect(page.locator(".lately li")).to_contain_text(["deregistered web", "registered web"])
+        expect(page.locator(".lately li")).to_contain_text(["unavailable web", "registered web"])
         expect(page.locator(".lately .searched")).to_have_count(0)

@@ -87,7 +87,7 @@ class OverviewTests(SharedServerCase):
         expect(rows).to_have_count(1)
         page.reload()
         expect(page.locator(".lately li")).to_contain_text(
-            [f"deregistered web {first.address}", f"registered web {first.address}"]
+            [f"unavailable web {first.address}", f"registered web {first.address}"]
         )
         expect(page.get_by_role("main")).not_to_contain_text("hunter2")
         expect(page.locator("main img")).to_have_count(0)
@@ -122,9 +122,18 @@ class OverviewTests(SharedServerCase):
         page = self.open_page(f"{self.address}#/services")
         rows = page.locator(".instance")
         expect(rows).to_contain_text([re.compile("10.0.0.5:80.*node down.*a on n1", re.DOTALL), "a on n2"])
+        expect(rows.first.locator(".number")).to_have_text("\N{EN DASH}")
         rows.first.get_by_role("button", name="Details").click()
         expect(page.locator(".details")).to_contain_text(f"about=first\n{MARKUP}")
         expect(page.locator("main img")).to_have_count(0)
+
+    def test_service_with_a_warning_is_degraded(self) -> None:
+        """DNS still returns an instance with a warning, so its service is not down."""
+        for name, is_warning in (("api", True), ("web", False)):
+            instance, check = Instance(name, "10.0.0.5:80"), CheckResult("ttl", False, "", is_warning=is_warning)
+            self.put(report_key(instance).decode(), HealthReport(instance, (check,)).encoded().decode())
+        page = self.open_page(f"{self.address}#/services")
+        expect(page.locator(".service .title")).to_have_text(["web down", "api degraded"])
 
     def test_labels_of_changes_fit_in_a_wide_font(self) -> None:
         """The longest label ends before the name of the service."""
@@ -132,7 +141,7 @@ class OverviewTests(SharedServerCase):
         self.call(pb.LeaseRevokeRequest(ID=7))
         page = self.open_page(f"{self.address}#/services")
         change = page.locator(".lately li").first
-        expect(change).to_contain_text("deregistered web")
+        expect(change).to_contain_text("unavailable web")
         label_end, name_start = change.evaluate("""(item) => {
             const [label, name] = item.children, text = document.createRange();
             label.style.font = "16px 'DejaVu Sans'";

@@ -3,21 +3,28 @@
 A program that wants a lock, or wants to lead, creates the key ``NAME/LEASE``, with the id of its lease in hexadecimal.
 The oldest key below ``NAME/`` is first, and the others wait in order. See
 :mod:`twistedkv.client.concurrency.contender`.
+
+A lock of Consul's API is a queue of one key, ``consul/key-locks/KEY``, which is also the name of the queue.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final, TypeVar
 
+import orjson
 from twisted.internet.defer import DeferredSemaphore, FirstError, gatherResults
 
 from twistedkv.client import methods
 from twistedkv.client.kv.times import NoTimesError, ask_times, times_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.encoding import base64_of, bytes_list_of, bytes_of, number_of, numbers_of, preview_of
+from twistedkv.console.history.search import within
+from twistedkv.console.permissions import readable_ranges
 from twistedkv.console.sessions import ConsoleSession
-from twistedkv.errors import CompactedError, LeaseNotFoundError
+from twistedkv.errors import CompactedError, LeaseNotFoundError, PermissionDeniedError
+from twistedkv.keyspace.consulkeys import LOCKS, SESSIONS
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.history_pb2 import TimesRequest
 from twistedkv.pb.keys import prefix_end
@@ -58,9 +65,9 @@ async def read_queues(session: ConsoleSession, parameters: Mapping[str, Any]) ->
     """Read who holds or leads, and who waits, in the locks and elections with these ``names``.
 
     ``count`` is the number of keys, and ``contenders`` has the oldest keys in order. It is empty if there are far too
-    many keys for a lock.
+    many keys for a lock. For a lock of Consul's API, ``consul`` has the locked ``key`` and describes the ``holder``.
     """
-    return await _for_each(bytes_list_of(parameters, "names"), lambda name: _read_queue(session.channel, name))
+    return await _for_each(bytes_list_of(parameters, "names"), lambda name: _read_queue(session, name))
 
 
 async def find_start(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
@@ -94,6 +101,7 @@ async def _read_lease(channel: Channel, lease_id: int) -> object:
         return None
     suffix = b"/%x" % lease_id
     queues = [key.removesuffix(suffix) for key in lease.keys if key.endswith(suffix) and key != suffix]
+    queues += [key for key in lease.keys if key.startswith(LOCKS)]
     return {
         "id": str(lease_id),
         "ttl": max(lease.TTL, 0),
@@ -104,11 +112,15 @@ async def _read_lease(channel: Channel, lease_id: int) -> object:
     }
 
 
-async def _read_queue(channel: Channel, name: bytes) -> object:
-    request = _queue_range(name)
+async def _read_queue(session: ConsoleSession, name: bytes) -> dict[str, object]:
+    channel, request = session.channel, _queue_range(name)
     request.count_only = True
     count = (await channel.unary(methods.RANGE, request)).count
-    pairs: Iterable[KeyValue] = ()
+    if not count and not name.startswith(LOCKS):  # A user who may not list leases enters the name of the locked key.
+        with suppress(PermissionDeniedError):
+            if within(await readable_ranges(session), LOCKS + name):
+                return await _read_queue(session, LOCKS + name) | {"name": base64_of(name)}
+    pairs: Sequence[KeyValue] = ()
     if count <= _MAX_QUEUE:
         response = await channel.unary(methods.RANGE, _queue_range(name, limit=_MAX_LISTED))
         count, pairs = response.count, response.kvs
@@ -123,7 +135,20 @@ async def _read_queue(channel: Channel, name: bytes) -> object:
         }
         for pair in pairs
     ]
-    return {"name": base64_of(name), "count": count, "contenders": contenders}
+    queue: dict[str, object] = {"name": base64_of(name), "count": count, "contenders": contenders}
+    if name.startswith(LOCKS):
+        holder = await _describe_session(channel, pairs[0].value) if pairs and pairs[0].value else ""
+        queue["consul"] = {"key": base64_of(name.removeprefix(LOCKS)), "holder": holder}
+    return queue
+
+
+async def _describe_session(channel: Channel, session_id: bytes) -> str:
+    text = session_id.decode(errors="replace")
+    with suppress(PermissionDeniedError, LookupError, TypeError, ValueError):  # It may have ended, or be malformed.
+        response = await channel.unary(methods.RANGE, pb.RangeRequest(key=SESSIONS + session_id))
+        fields = orjson.loads(response.kvs[0].value)
+        return f"{fields['Name'] or text} on {fields['Node']}"
+    return text
 
 
 async def _first_since(channel: Channel, name: bytes, created: int, oldest: int) -> int:
@@ -148,6 +173,8 @@ async def _first_since(channel: Channel, name: bytes, created: int, oldest: int)
 
 
 def _queue_range(name: bytes, **options: Any) -> pb.RangeRequest:
+    if name.startswith(LOCKS):
+        return pb.RangeRequest(key=name, **options)
     prefix = name + b"/"
     order, target = pb.RangeRequest.ASCEND, pb.RangeRequest.CREATE
     return pb.RangeRequest(key=prefix, range_end=prefix_end(prefix), sort_order=order, sort_target=target, **options)

@@ -61,13 +61,13 @@ function Contender({ contender }) {
   return html`${isRegular && value ? hidden : link} <span class="muted">${facts.join(", ")}</span>`;
 }
 
-/** @param {{name: string, contender: server.Contender, verb: string}} properties */
-function First({ name, contender, verb }) {
+/** @param {{name: string, contender: server.Contender, children: Markup}} properties */
+function First({ name, contender, children }) {
   const [{ time, isEarlier } = { time: 0, isEarlier: false }] = useAnswer(() => startOf(name, contender.revision), []);
   const duration = durationLabel(Math.max(0, Math.round(Date.now() / 1000 - time)));
   const moment = new Date(time * 1000).toLocaleString("sv"); // as in ISO 8601
   return html`<p>
-    ${verb} <${Contender} contender=${contender} />
+    ${children}
     ${
       time > 0 &&
       html`<span class="since">
@@ -77,9 +77,21 @@ function First({ name, contender, verb }) {
   </p>`;
 }
 
+/** @param {{consul: NonNullable<server.Queue["consul"]>, lock: server.Contender}} properties */
+function ConsulLock({ consul: { key, holder }, lock }) {
+  return html`<li class="card queue">
+    <h3><a href=${addressOf(key)}>${keyLabel(key)}</a> <span class="kind badge">Consul lock</span></h3>
+    <${First} key=${lock.revision} name=${lock.key} contender=${lock}>
+      ${holder ? html`Held by session <bdi>${holder}</bdi>` : "Not held, but blocked by its lock delay"}
+      ${lock.lease && html` <span class="muted">lease ${leaseLabel(lock.lease)}</span>`}
+    <//>
+  </li>`;
+}
+
 /** @param {{name: string, queue?: server.Queue}} properties */
 export function Queue({ name, queue }) {
   const [first, ...waiting] = queue?.contenders ?? [];
+  if (first && queue?.consul) return html`<${ConsulLock} consul=${queue.consul} lock=${first} />`;
   const isElection = Boolean(queue?.contenders.find((each) => each.isRegular)?.value);
   const verb = !first?.isRegular ? "Blocked by" : isElection ? "Led by" : "Held by";
   const count = queue ? queue.count - 1 : 0;
@@ -95,7 +107,12 @@ export function Queue({ name, queue }) {
       html`<p>${countLabel(queue.count, "key")} start with this name, which is too many for a
         lock.</p>`
     }
-    ${first && html`<${First} key=${first.revision} name=${name} contender=${first} verb=${verb} />`}
+    ${
+      first &&
+      html`<${First} key=${first.revision} name=${name} contender=${first}>
+        ${verb} <${Contender} contender=${first} />
+      <//>`
+    }
     ${
       waiting.length > 0 &&
       html`<p>${numberLabel(count)} waiting:</p>

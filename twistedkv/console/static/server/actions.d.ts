@@ -200,7 +200,7 @@ declare namespace server {
   // Leases and locks
   type Lease = { id: string; ttl: number; granted: number; count: number; keys: string[]; queues: string[] };
   type Contender = { key: string; value: string; bytes: number; lease: string; revision: string; isRegular: boolean };
-  type Queue = { name: string; count: number; contenders: Contender[] };
+  type Queue = { name: string; count: number; contenders: Contender[]; consul?: { key: string; holder: string } };
   type Start = { time: number; isEarlier: boolean };
 
   // Users

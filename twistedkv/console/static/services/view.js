@@ -26,7 +26,8 @@ const ROWS_SHOWN = 20;
 const CHANGES = 20;
 const COLUMNS = { place: "Address", state: "State", labels: "Tags and details", number: "Since" }; // by their classes
 const BADGES = { came: "good", changed: "", went: "danger" };
-const CHANGE_LABELS = { came: "registered", changed: "changed", went: "deregistered" };
+// The key of an instance is also deleted when a check fails, its maintenance begins, or its node dies.
+const CHANGE_LABELS = { came: "registered", changed: "changed", went: "unavailable" };
 // The most urgent state comes first.
 const STATES = { failing: "danger", warning: "warning", maintenance: "warning", leaving: "", passing: "good" };
 
@@ -92,7 +93,7 @@ function changeMaintenance({ service, address, state }, isLast) {
     title: `Put ${service} ${address} into maintenance?`,
     content: html`<p>No instance at this address receives requests until it is enabled, even if it restarts. Programs
         and checks keep running.</p>
-      ${isLast && html`<p class="error">This is the last passing instance, so ${service} will be down.</p>`}
+      ${isLast && html`<p class="error">This is the last passing instance of ${service}.</p>`}
       <label>Reason<input name="reason" placeholder="optional" autofocus /></label>`,
     action: "Disable",
     act: ({ reason }) => ask("disable-instance", { service, address, reason }),
@@ -105,7 +106,9 @@ function Row({ instance, passing, rights }) {
   const { service, address, state, stateTime, revision, output, tags, meta, weight, isRegistered, node } = instance;
   const hasDetails =
     Boolean(output || node) || !isRegistered || tags.length + Object.keys(meta).length > 0 || weight !== 1;
-  const time = (state !== "passing" && stateTime) || instance.time;
+  const since = state === "passing" ? instance.time : stateTime;
+  const time = instance.isNodeDown ? 0 : since; // a node that dies cannot record when
+  const withoutTime = state === "passing" ? `revision ${revision}` : "–";
   const folded = state === "maintenance" ? "reason" : "check output";
   const mayChange = rights.mayChange(fromText(`service-status/${service}/${address}/maintenance`));
   return html`<tr class="instance ${state}">
@@ -121,7 +124,7 @@ function Row({ instance, passing, rights }) {
         ${labelsOf(instance)}
       </td>
       <td class="number muted" title=${time ? `since ${clockLabel(time)}` : undefined}>
-        ${time ? ageLabel(time) : `revision ${revision}`}
+        ${time ? ageLabel(time) : withoutTime}
       </td>
       <td class="change">${
         mayChange &&
@@ -142,15 +145,16 @@ function countsOf(instances) {
 }
 
 /**
- * @param {{name: string, instances: server.InstanceStatus[], passing: number, rights: KeyRights}} properties
- * `passing`: the number of passing instances before the user's filter
+ * @param {{name: string, instances: server.InstanceStatus[], passing: number, hasWarning: boolean, rights: KeyRights}}
+ * properties `passing` counts instances. It and `hasWarning` ignore the user's filter.
  */
-function Service({ name, instances, passing, rights }) {
+function Service({ name, instances, passing, hasWarning, rights }) {
+  const verdict = hasWarning ? "degraded" : "down"; // DNS still returns an instance with a warning
   const [shown, pages] = usePages(instances, ROWS_SHOWN, `instances of ${name}`);
-  return html`<section class="card service ${passing ? "" : "down"}" aria-label=${name}>
+  return html`<section class="card service ${passing ? "" : verdict}" aria-label=${name}>
     <div class="name">
       <h2 class="title">${icon(passing ? "services" : "warning")}${name}${" "}
-        ${!passing && html`<span class="badge verdict">down</span>`}</h2>
+        ${!passing && html`<span class="badge verdict">${verdict}</span>`}</h2>
       ${instances.length > 1 && html`<span class="counts">${countsOf(instances)}</span>`}
     </div>
     <div class="instances">
@@ -229,8 +233,11 @@ export function View() {
   for (const { service, state } of instances) {
     if (state === "passing") passing.set(service, (passing.get(service) ?? 0) + 1);
   }
+  const warned = new Set(instances.filter((each) => each.state === "warning").map((each) => each.service));
+  /** @param {string} name */
+  const rank = (name) => (passing.has(name) ? 2 : Number(warned.has(name)));
   const names = [...new Set(found.map((each) => each.service))];
-  names.sort((a, b) => Number(passing.has(a)) - Number(passing.has(b))); // those that are down come first
+  names.sort((a, b) => rank(a) - rank(b)); // those that are down come first
   const [shown, pages] = usePages(names, SERVICES_SHOWN, "services");
   if (answer && !answer.mayRead) return html`<div class="services">${emptyState("lock", REFUSED)}</div>`;
   const changes = lately.changes.filter(matches);
@@ -253,7 +260,7 @@ export function View() {
         ${shown.map(
           (name) =>
             html`<${Service} key=${name} name=${name} instances=${found.filter((each) => each.service === name)}
-              passing=${passing.get(name) ?? 0} rights=${rights} />`,
+              passing=${passing.get(name) ?? 0} hasWarning=${warned.has(name)} rights=${rights} />`,
         )}
         ${pages}
         ${malformed.length > 0 && html`<${Malformed} keys=${malformed} />`}
