@@ -148,6 +148,7 @@ class Channel:
         self._login = (user, password) if user else None
         # None means that the channel must log in first. "" means that authentication is disabled.
         self._token = token or None
+        self._token_source: GrpcClient | None = None  # The connection of the last login.
         self._members = members
         # This is an attribute, so that the channels from only() share it.
         self.expected_cluster: Callable[[Endpoint], int] = self._expected_cluster
@@ -310,9 +311,18 @@ class Channel:
 
     def _abandon(self, client: GrpcClient) -> None:
         """Handle a stream on this connection that has got no answer in time."""
+        self._doubt_token(client)
         for link in self._selector.links:
             if link.client is client:
                 self._selector.timed_out(link)
+
+    def _doubt_token(self, client: GrpcClient) -> None:
+        """Log in again after a timeout, unless the token is from this connection.
+
+        A server delays a call until it has applied the Raft index in the token, and a restore resets that index.
+        """
+        if self._login is not None and self._token and client is not self._token_source:
+            self._token = None
 
     def _avoid(self, client: GrpcClient) -> None:
         """Make the next calls on another server, if ``client`` is the connection in use."""
@@ -342,6 +352,7 @@ class Channel:
                 renewed = True
                 continue
             if known.code == Code.DEADLINE_EXCEEDED:
+                self._doubt_token(client)
                 self._selector.timed_out(link)
                 raise search.timeout_error(link, known)
             nothing_done = has_done_nothing(known)
@@ -410,6 +421,7 @@ class Channel:
             self._token = ""  # Authentication is disabled, so no token is needed.
         else:
             self._token = AUTHENTICATE.response.FromString(reply).token
+            self._token_source = client
 
 
 class _Search:

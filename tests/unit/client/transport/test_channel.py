@@ -347,6 +347,20 @@ class LoginTests(ChannelCase):
         self.successResultOf(self.get(self.user))
         self.assertEqual(len(self.logins), 2)
 
+    def test_new_login_after_a_restore(self) -> None:
+        """A restored server holds the calls with an earlier token. A timeout on the token's own connection keeps it."""
+        self.successResultOf(self.get(user := self.channel(1, user="ada", password="secret")))
+        self.valid = "restored"
+        self.serve(RANGE, lambda call: call.reply(b"") if call.head.metadata["token"] == self.valid else None)
+        for _ in range(2):
+            call = self.get(user, timeout_s=1.0)
+            self.cluster.advance(1.5)
+            self.assertCode(call, Code.DEADLINE_EXCEEDED)
+            self.cluster.disconnect(1)
+            self.cluster.advance(1)
+        self.assertEqual(len(self.logins), 1)
+        self.successResultOf(self.get(user))
+
     def test_wrong_password(self) -> None:
         """If the login is refused, the call fails with its error, and is not repeated."""
         self.answer = AuthFailedError()
