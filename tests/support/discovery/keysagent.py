@@ -37,7 +37,7 @@ class KeysCase(AgentCase):
 
     def create(self, token=""):
         self.keys = ExposedKeys(self.channel(**self.login), [b"c/", b"d/", b"c/nested/", b"d/"])
-        self.sessions = ClusterSessions(self.keys.channel, NODE.name)
+        self.sessions = ClusterSessions(self.keys.channel, self.catalog, NODE.name)
         self.serve(self.catalog, keys=self.keys, token=token, sessions=self.sessions)
 
     def start(self):

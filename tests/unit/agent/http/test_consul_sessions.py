@@ -222,12 +222,17 @@ class SessionAdoptionTests(SessionsCase):
         self.return_after(10)
         self.assertFalse(self.exists(session))
 
-    def test_restore_does_not_revive_sessions(self):
+    def test_restore_does_not_revive_sessions_of_an_earlier_process(self):
+        self.test_restore_does_not_revive_sessions(restarts=True)
+
+    def test_restore_does_not_revive_sessions(self, restarts=False):
         sessions = [self.session(), self.session(), self.session(Checks=[])]
         backup = [self.stored(f"consul/sessions/{session}") for session in sessions]
-        self.destroy(sessions[1])
-        self.expire(sessions[2])
-        self.cluster.advance(0.1)
+        self.expire(sessions[1])
+        self.destroy(sessions[2])
+        self.cluster.advance(2)
+        if restarts:
+            self.restart()
         self.cluster.stop(1)
         self.member.stop()
         self.cluster.advance(3)
@@ -246,7 +251,7 @@ class SessionAdoptionTests(SessionsCase):
     def test_running_machine_with_the_same_name_keeps_its_sessions(self):
         session = self.session()
         self.boot_file.write_text("second")
-        other = self.run_now(store.ClusterSessions(self.channel(), "n1").__aenter__())
+        other = self.run_now(store.ClusterSessions(self.channel(), self.catalog, "n1").__aenter__())
         self.cluster.advance(35)
         self.run_now(other.__aexit__())
         self.assertTrue(self.exists(session))

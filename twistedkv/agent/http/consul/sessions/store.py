@@ -37,6 +37,7 @@ from twistedkv.agent.http.consul.sessions.renewer import LeaseRenewer
 from twistedkv.agent.messages import say
 from twistedkv.client.concurrency.lease import renew_once
 from twistedkv.client.concurrency.task import PersistentTask
+from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.grants import grant_lease, revoke_lease
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.watcher import Watcher, cancel_error
@@ -44,8 +45,6 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import CompactedError, KVError, PermissionDeniedError
 from twistedkv.keyspace.consulkeys import LOCKS, SESSIONS
-from twistedkv.pb.keys import prefix_end
-from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.methods import LEASE_TIME_TO_LIVE, PUT
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, WatchCreateRequest
 from twistedkv.scheduling.deferreds import all_of, first_of
@@ -56,6 +55,8 @@ MAX_ABSENCE_S: Final = 20
 MAX_KEPT_SESSIONS: Final = 10_000  # The agent renews at most this many.
 
 _INTERVAL_S: Final = NODE_LEASE_S / 3
+_READ_INTERVAL_S: Final = 300  # This bounds the sets of new and of ended sessions.
+_POLL_S: Final = 0.5
 _RECENT_S: Final = 3  # A running agent has renewed some lease within this time.
 _CONCURRENT_CHECKS: Final = 100
 _LONGEST_LEASE_S: Final = 9_000_000_000  # This is the server's limit, 285 years.
@@ -78,13 +79,16 @@ class StoredSession:
 class ClusterSessions(PersistentTask):
     """The sessions of all agents. Those of this node are renewed until the end of the ``async with`` block."""
 
-    def __init__(self, channel: Channel, node: str) -> None:
+    def __init__(self, channel: Channel, catalog: Catalog, node: str) -> None:
         super().__init__(channel, "read the sessions")
         self.node = node
+        self._catalog = catalog
         self._kept: dict[int, StoredSession] = {}  # The sessions that this agent renews, by their leases.
         self._boot_id = boot_id()
-        self._new: set[str] = set()  # The IDs of the sessions that this agent has created, but not read yet.
-        self._live: set[str] = set()  # The IDs of all sessions as of ``_revision``.
+        # The IDs of this node's sessions at ``_revision``, and of those that this agent has created or seen end since.
+        self._live: set[str] = set()
+        self._new: set[str] = set()
+        self._gone: set[str] = set()
         self._revision = 0
         self._renewer = LeaseRenewer(channel, _INTERVAL_S, self._forget)
 
@@ -171,51 +175,42 @@ class ClusterSessions(PersistentTask):
                 await self._end_rebooted(rebooted)
             await self._destroy_expired()
 
-        following = [self._follow()] if self._revision else []  # Without the permission, nothing was read.
-        await first_of(*map(Deferred.fromCoroutine, (self._renewer.run(MAX_ABSENCE_S), maintain(), *following)))
+        await first_of(
+            *map(Deferred.fromCoroutine, (self._renewer.run(MAX_ABSENCE_S), maintain(), self._end_revived()))
+        )
 
     async def _read_own(self) -> list[StoredSession]:
         """Return this node's sessions except for the new ones, oldest first. Ends those that a restore has revived.
 
         If a session was created at revision 5, and did not exist at revision 9, only a restore can bring it back.
         """
+        new, gone = self._new.copy(), self._gone.copy()
         sessions, revision = await self.read()
-        own = {found for found in sessions if found.session.node == self.node and found.id not in self._new}
-        revived = [found for found in own if found.revision <= self._revision and found.id not in self._live]
-        await self._end(revived, "it had ended before the cluster was restored")
-        self._live, self._revision = {found.id for found in sessions}, revision
-        self._new -= self._live
-        return sorted(own.difference(revived), key=lambda found: found.revision)
+        own = {found.id: found for found in sessions if found.session.node == self.node}
+        unknown = own.keys() - self._live - self._new
+        revived = (own.keys() & gone) | {name for name in unknown if own[name].revision <= self._revision}
+        await self._end([own[name] for name in revived], "it had ended before the cluster was restored")
+        earlier = [own[name] for name in own.keys() - revived - self._new]
+        self._live, self._revision = set(own), revision
+        self._new -= new
+        self._gone -= gone
+        return sorted(earlier, key=lambda found: found.revision)
 
-    async def _follow(self) -> None:
-        """Track which sessions exist, and read them again after each interruption, which may have been a restore."""
+    async def _end_revived(self) -> None:
+        """Read the sessions after each interruption, which may have been a restore. A watch would need more quota."""
+        clock = self._channel.reactor
+        due_s = clock.seconds() + _READ_INTERVAL_S
         while True:
-            try:
-                await self._read_own()
-                request = WatchCreateRequest(key=SESSIONS, range_end=prefix_end(SESSIONS))
-                request.start_revision = self._revision + 1
-                with suppress(CompactedError), Watcher(self._channel, request, is_quiet=True) as watcher:
-                    await first_of(*map(Deferred.fromCoroutine, (self._track(watcher), self._until_lost(watcher))))
-            except KVError as error:
-                await deferLater(self._channel.reactor, 1 if is_outage(error) else _INTERVAL_S)
-
-    async def _track(self, watcher: Watcher) -> None:
-        async for response in watcher:
-            if response.canceled:
-                raise cancel_error(response)
-            for event in response.events:
-                session_id = event.kv.key.removeprefix(SESSIONS).decode(errors="replace")
-                self._new.discard(session_id)
-                self._revision = event.kv.mod_revision
-                if event.type == Event.DELETE:
-                    self._live.discard(session_id)
-                else:
-                    self._live.add(session_id)
-
-    async def _until_lost(self, watcher: Watcher) -> None:
-        """Wait for an interruption. A watch that resumes misses a restore if the revision has caught up since."""
-        while await deferLater(self._channel.reactor, 1, lambda: watcher.is_connected):
-            pass
+            await deferLater(clock, _POLL_S)
+            if not self._catalog.is_current:
+                due_s = 0
+            elif due_s <= clock.seconds():
+                try:
+                    await self._read_own()
+                except KVError as error:
+                    if is_outage(error):
+                        continue
+                due_s = clock.seconds() + _READ_INTERVAL_S
 
     async def _idle_s(self, sessions: Sequence[StoredSession]) -> int | None:
         """The time since an agent has renewed any of these sessions, rounded up; None if they need no agent."""
@@ -262,7 +257,8 @@ class ClusterSessions(PersistentTask):
             self._renewer.add(found.lease)
 
     def _forget(self, lease: int) -> None:
-        self._kept.pop(lease, None)
+        if found := self._kept.pop(lease, None):
+            self._gone.add(found.id)
         self._renewer.discard(lease)
 
     async def _destroy_expired(self) -> None:
@@ -283,7 +279,7 @@ class ClusterSessions(PersistentTask):
         for lease_id in filter(None, (found.lease, found.session.ttl_lease)):
             await revoke_lease(self._channel, lease_id)
         self._forget(found.lease)
-        self._new.discard(found.id)
+        self._gone.add(found.id)
         with suppress(KVError):  # The agents that expose the keys also release them.
             await release_due(self._channel, [key.removeprefix(LOCKS) for key in lease.keys if key.startswith(LOCKS)])
 
