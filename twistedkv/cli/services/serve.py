@@ -220,7 +220,7 @@ async def serve(
     retention_s = DEFAULT_RETENTION_S if http_options.forget_after is None else http_options.forget_after
     registry = AgentRegistry(channel, catalog, node, retention_s) if http_options.consul_register else None
     keys = ExposedKeys(channel, http_options.consul_kv) if http_options.consul_kv else None
-    sessions = ClusterSessions(channel, catalog, node.name) if keys else None
+    sessions = ClusterSessions(channel, catalog, node.shown_name) if keys else None
     servers: list[ListeningService] = []
     if dns:
         servers.append(DNSService(reactor, dns, limits.dns, catalog, domain, datacenter, node))

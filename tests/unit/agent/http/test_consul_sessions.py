@@ -248,6 +248,15 @@ class SessionAdoptionTests(SessionsCase):
         self.restart()
         self.assertEqual([self.exists(session) for session in sessions], [True, False, False])
 
+    def test_node_has_capitals_and_is_found_without_them(self):
+        self.sessions.node = "N1"
+        session = self.session(Node="n1")
+        self.restart()
+        self.cluster.advance(store.NODE_LEASE_S + 1)
+        for name in ("n1", "N1"):
+            (found,) = self.finish(self.send(f"session/node/{name}")).json
+            self.assertEqual((found["ID"], found["Node"]), (session, "N1"))
+
     def test_running_machine_with_the_same_name_keeps_its_sessions(self):
         session = self.session()
         self.boot_file.write_text("second")

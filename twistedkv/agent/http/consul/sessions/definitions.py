@@ -51,9 +51,9 @@ class Session:
             session = cls._parse(JSONObject.parse(body.strip() or b"{}"), node)
         except ValueError as error:
             raise ConsulRequestError(f"Invalid session: {error}") from None
-        if session.node != node:
+        if not session.is_on(node):
             raise ConsulRequestError("Invalid session: omit Node, or send the request to the agent of that node")
-        return session
+        return replace(session, node=node)
 
     @classmethod
     def of(cls, stored: StoredKey) -> Session | None:
@@ -80,7 +80,7 @@ class Session:
         if (ttl_s := fields.duration_s("TTL")) and not MIN_TTL_S <= ttl_s <= MAX_TTL_S:
             problem = f"Invalid Session TTL: it must be from {MIN_TTL_S}s to {MAX_TTL_S}s"  # Patroni matches the start.
             raise ConsulRequestError(problem, HTTPStatus.INTERNAL_SERVER_ERROR)
-        node = fields.text("Node").lower() or node
+        node = fields.text("Node") or node
         return cls(fields.text("Name"), node, ttl, _lock_delay_ns(fields), behavior, all(lists))
 
     @property
@@ -99,6 +99,9 @@ class Session:
             "NodeChecks": [_NODE_CHECK] if self.needs_node else [],
             "ServiceChecks": None,
         }
+
+    def is_on(self, node: str) -> bool:
+        return self.node.lower() == node.lower()
 
     def encoded(self) -> bytes:
         return orjson.dumps(self.fields() | {"TTLLease": self.ttl_lease, "BootID": self.boot_id})

@@ -41,4 +41,4 @@ class SessionRoutes:
         if 0 < query.index <= index:
             has_changed = await self._store.until_changed(session_id, query.index, wait_s)
             found, index = await self._store.read(session_id) if has_changed else (found, query.index)
-        return index, [each.fields() for each in found if route != "node" or each.session.node == name]
+        return index, [each.fields() for each in found if route != "node" or each.session.is_on(name)]

@@ -186,7 +186,7 @@ class ClusterSessions(PersistentTask):
         """
         new, gone = self._new.copy(), self._gone.copy()
         sessions, revision = await self.read()
-        own = {found.id: found for found in sessions if found.session.node == self.node}
+        own = {found.id: found for found in sessions if found.session.is_on(self.node)}
         unknown = own.keys() - self._live - self._new
         revived = (own.keys() & gone) | {name for name in unknown if own[name].revision <= self._revision}
         await self._end([own[name] for name in revived], "it had ended before the cluster was restored")
