@@ -159,6 +159,8 @@ class ClusterSessions(PersistentTask):
     async def _attempt(self) -> None:
         earlier = []
         with suppress(PermissionDeniedError):  # Sessions are optional. Each request for one reports this error.
+            if self._begun:  # After a pause, the sessions of this process count as earlier ones, too.
+                await self._read_own()
             earlier = [found for found in await self._read_own() if found.session.needs_node]
         rebooted = [found for found in earlier if are_different_boots(found.session.boot_id, self._boot_id)]
         adopted = [found for found in earlier if not are_different_boots(found.session.boot_id, self._boot_id)]
