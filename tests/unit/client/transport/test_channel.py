@@ -349,9 +349,9 @@ class LoginTests(ChannelCase):
 
     def test_new_login_after_a_restore(self) -> None:
         """A restored server holds the calls with an earlier token. A timeout on the token's own connection keeps it."""
+        self.serve(RANGE, lambda call: call.reply(b"") if call.head.metadata["token"] == self.valid else None)
         self.successResultOf(self.get(user := self.channel(1, user="ada", password="secret")))
         self.valid = "restored"
-        self.serve(RANGE, lambda call: call.reply(b"") if call.head.metadata["token"] == self.valid else None)
         for _ in range(2):
             call = self.get(user, timeout_s=1.0)
             self.cluster.advance(1.5)
