@@ -259,7 +259,7 @@ class BlockingTests(ConsulCase):
     def test_foreign_index_is_answered_at_once(self) -> None:
         """That is an older one, one of release 1.2, also as Lua prints it, and one of another cluster."""
         index = self.get(WEB).index
-        for other in (1, 1 << 20, (3 << 20) + 5, "1.048576004e%2B15", "1.048576004e+15", 2**64 - 1):
+        for other in (1, 1 << 20, index + 3_000_000, "1.048576004e%2B15", "1.048576004e+15", 2**64 - 1):
             self.assertEqual(self.get(f"{WEB}?index={other}").index, index)
 
     def test_another_list_at_the_same_revision(self) -> None:
@@ -269,9 +269,19 @@ class BlockingTests(ConsulCase):
         self.patch(Catalog, "latest_index", latest_index)
         self.serve(self.catalog)
         waiting = self.send(f"{WEB}?index={index}")
-        self.cluster.advance(CATCH_UP_S + 0.01)
+        self.cluster.advance(1.1 + CATCH_UP_S)
         self.assertEqual(len(self.received(waiting).json), 1)
         self.assertGreater(self.received(waiting).index, index)
+
+    def test_agent_that_is_cut_off_waits_and_keeps_its_index(self) -> None:
+        """The client comes from an agent that has seen a change, or a restore."""
+        index = self.get(WEB).index
+        self.cluster.stop(1)
+        waiting = [self.send(f"{WEB}?index={index + lead}&wait=5s") for lead in (1001, 10**12 + 1)]
+        self.cluster.advance(4.9)
+        self.assertEqual([each.value() for each in waiting], [b"", b""])
+        self.cluster.advance(1.5)
+        self.assertEqual([self.received(each).index for each in waiting], [index, index])
 
     def test_clients_share_a_watch(self) -> None:
         """A shared watch serves the clients that stay, and ends when the last client has left."""

@@ -1,5 +1,5 @@
 """Consul's lists of services, nodes and checks.
 
-``records`` has Consul's JSON for one node or instance, and ``lists`` keeps the encoded lists and their indexes.
-``filters`` evaluates the parameter ``filter``, whose regular expressions ``patterns`` compiles.
+``records`` has Consul's JSON for one node or instance, ``lists`` keeps the encoded lists, and ``indexes`` lets queries
+wait. ``filters`` evaluates the parameter ``filter``, whose regular expressions ``patterns`` compiles.
 """

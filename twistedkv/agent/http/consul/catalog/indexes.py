@@ -6,16 +6,17 @@ on separate watches, drops instances by its own clock after an outage, and sees 
 
 This is what an agent does with a query for 42317:
 
-=============  ==================================  ===============================================
+=============  ==================================  ================================================
 Its own index  Cause                               Response
-=============  ==================================  ===============================================
+=============  ==================================  ================================================
 42317          Nothing has changed.                At the next change, or after ``wait``: 42317
 40317          The other agent has started later.  The same
 45nnn          A change, or a later start          At once: 45nnn
-40555          It lags, or has another list.       If it does not catch up in half a second: 43555
-=============  ==================================  ===============================================
+40555          It lags, or has another list.       If it does not catch up in about a second: 43555
+=============  ==================================  ================================================
 
-It does not try to catch up with a revision far beyond the cluster's, as in an index of release 1.2.
+It does not try to catch up with a revision far beyond the cluster's, as in an index of release 1.2. An agent that
+is cut off tries until the end of ``wait``, and then returns its own, lower index.
 """
 
 from __future__ import annotations
@@ -72,23 +73,28 @@ class ListIndexes(Generic[L]):
 
     async def next_index(self, list_key: L, index: int, wait_s: float) -> int:
         """Wait up to ``wait_s`` for a list that is newer than ``index``, and return the index of the response."""
-        catalog, start_s = self._catalog, self._clock.seconds()
+        start_s = self._clock.seconds()
         known, own = ListVersion(*divmod(index, _SCALE)), self._version(list_key)
-        is_reachable = known.revision <= catalog.highest_revision + _MAX_LEAD
-        # During an outage, the client's list is probably newer than this agent's.
-        end_s = start_s + (min(wait_s, CATCH_UP_S) if catalog.is_current else wait_s)
-        while is_reachable and own.revision <= known.revision and own.checksum != known.checksum:
-            if (remaining_s := end_s - self._clock.seconds()) <= 0:
+        while own.revision <= known.revision and self._may_reach(known):
+            waited_s = self._clock.seconds() - start_s
+            if own.checksum == known.checksum:
+                await self._queries.until_changed(list_key, max(0, wait_s - waited_s))
+                changed = self._version(list_key)
+                return index if changed == own else self._index_after(known, changed)
+            if self._catalog.is_current and self._catalog.age_s < waited_s:  # A server has answered meanwhile.
+                return self._index_after(known, own)
+            if waited_s >= wait_s:
                 break
-            await self._queries.until_changed(list_key, remaining_s)
+            await self._queries.until_changed(list_key, min(CATCH_UP_S, wait_s))
             own = self._version(list_key)
-        if own.revision <= known.revision and own.checksum == known.checksum:
-            await self._queries.until_changed(list_key, max(0, start_s + wait_s - self._clock.seconds()))
-            before, own = own, self._version(list_key)
-            if own == before:
-                return index
-        revision = max(own.revision, known.revision + 1) if is_reachable else own.revision
-        return revision * _SCALE + own.checksum
+        return own.revision * _SCALE + own.checksum
+
+    def _may_reach(self, known: ListVersion) -> bool:
+        return not self._catalog.is_current or known.revision <= self._catalog.highest_revision + _MAX_LEAD
+
+    def _index_after(self, known: ListVersion, own: ListVersion) -> int:
+        """The index of a list that is newer than the client's, even if its revision is not higher."""
+        return max(own.revision, known.revision + 1 if self._may_reach(known) else 0) * _SCALE + own.checksum
 
     def _version(self, list_key: L) -> ListVersion:
         """The two parts of a list's index. Any list may have lost an element just before the catalog was read."""
