@@ -68,7 +68,7 @@ _CREATED_BY_USERS: Final = frozenset({"Client", "Key", "Instance", "Check"})
 # The members that have no underscore only because other modules of twistedkv use them.
 INTERNAL: Final = {
     "AwaitableDeferred": "call is_early take_back loops forwarded_to cr_running cr_suspended send throw close",
-    "Catalog": "begin has_begun highest_revision last_error read_revision spared status subscribe",
+    "Catalog": "begin connections has_begun highest_revision last_error read_revision spared status subscribe",
     "Client": "over",
     "ConnectError": "joined of",
     "Election": "key header",

@@ -75,11 +75,8 @@ class _GuardedRequest(Request):
 
     def process(self) -> None:
         channel: Any = self.channel
-        process = super().process
-        if self.method in WRITES:
-            channel.after_earlier_writes().addCallback(lambda _: None if self._disconnected else process())
-        elif not channel.is_closed:  # Otherwise, the channel discards the request.
-            process()
+        if self.method in WRITES or not channel.is_closed:  # Otherwise, the channel discards the request.
+            super().process()
 
     def render(self, resrc: Any) -> None:
         self.setHeader(b"X-Content-Type-Options", b"nosniff")  # Tags and the output of checks may look like HTML.

@@ -4,19 +4,15 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from twisted.internet.defer import Deferred, DeferredList
+from twisted.internet.defer import Deferred
 from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 from twisted.web.http import HTTPChannel
 
 from twistedkv.agent.messages import say
-from twistedkv.scheduling.deferreds import DeferredGroup
 
 WRITES: Final = (b"PUT", b"DELETE")
 MAX_DRAINING: Final = 1000  # Closed connections need their own limit, because that of the port no longer counts them.
-
-_MAX_AWAITED: Final = 8  # Each of these has waited for earlier ones.
-_MAX_DELAY_S: Final = 1.0
 
 
 class DrainingChannel(HTTPChannel):
@@ -32,7 +28,6 @@ class DrainingChannel(HTTPChannel):
         super().__init__()
         self.is_closed = False
         self._draining = draining
-        self._drained = DeferredGroup[None]()
 
     def connectionMade(self) -> None:
         super().connectionMade()
@@ -40,16 +35,6 @@ class DrainingChannel(HTTPChannel):
 
     def getHost(self) -> Any:
         return self._host  # Each request asks for this address, and a closed socket has none.
-
-    def after_earlier_writes(self) -> Deferred[Any]:
-        """Wait briefly for the writes of closed connections.
-
-        A client may send a release, close, and acquire the key again. If the release were applied last, the client
-        would believe that it holds a lock that is free.
-        """
-        earlier = [] if self.is_closed else self._draining[-_MAX_AWAITED:]
-        waiting = DeferredList([channel._drained.add() for channel in earlier], consumeErrors=True)
-        return waiting.addTimeout(_MAX_DELAY_S, self.factory.reactor)  # A cancelled DeferredList succeeds.
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self.is_closed = True
@@ -72,4 +57,3 @@ class DrainingChannel(HTTPChannel):
         finally:
             self._draining.remove(self)
             super().connectionLost(reason)
-            self._drained.fire(None)

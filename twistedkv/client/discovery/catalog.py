@@ -111,7 +111,7 @@ class Catalog(PersistentTask):
         self._has_nodes = with_nodes
         self._is_keeping = False  # Whether the catalog is keeping instances whose leases have expired.
         self._revision = 0  # The revision of the latest change.
-        self._read_revision = self._probed_revision = 0
+        self._read_revision = self._probed_revision = self._connections = 0
         self._publishing: IDelayedCall | None = None
         self._services: dict[str, _Service] = {}
         self._nodes = _Service()
@@ -179,6 +179,11 @@ class Catalog(PersistentTask):
         return self._read_revision
 
     @property
+    def connections(self) -> int:
+        """How often the watches have started or resumed. Each time, the cluster may have been restored."""
+        return self._connections
+
+    @property
     def highest_revision(self) -> int:
         """The cluster's revision as of about a second ago, or :attr:`latest_index` if that is higher."""
         return max(self._index, self._revision, self._probed_revision)
@@ -224,7 +229,9 @@ class Catalog(PersistentTask):
             await self._read()
             prefixes = [self._listed, self._reported] if self._has_statuses else [self._listed]
             # The nodes have a separate watch. If it were merged, each change would wait for the progress of that watch.
-            start = partial(MergedWatch, self._channel, revision=self._revision, on_events=self._apply)
+            start = partial(
+                MergedWatch, self._channel, revision=self._revision, on_events=self._apply, on_resumed=self._connected
+            )
             with ExitStack() as stack:
                 watches = [start(prefixes), start([NODES], is_quiet=True)] if self._has_nodes else [start(prefixes)]
                 await self._follow(*map(stack.enter_context, watches))
@@ -263,6 +270,7 @@ class Catalog(PersistentTask):
         for each in (watch, *others):
             await each.create()
         self._watch = watch
+        self._connected()
         self._outages.confirm(ProbeReply(self._channel.reactor.seconds(), self._revision))
         self.is_loaded, self._read_revision = True, self._revision
         self._publish()
@@ -270,6 +278,9 @@ class Catalog(PersistentTask):
         work = [watch.follow(), self._probe_server(watch), *([] if self._has_statuses else [self._until_permitted()])]
         work += [other.follow() for other in others]
         await first_of(*map(Deferred.fromCoroutine, work))
+
+    def _connected(self) -> None:
+        self._connections += 1
 
     async def _probe_server(self, watch: MergedWatch) -> None:
         while True:

@@ -41,11 +41,13 @@ class ClosedConnectionTests(KeysCase):
         self.cluster.advance(0.1)
         self.assertEqual((self.stored("c/a").value, self.stored("c/a").version), (b"two", 2))
 
-    def test_later_write_is_applied_later(self):
-        self.send_and_close(request("kv/c/a?flags=1", "two round trips"))
-        self.write("c/a", b"one round trip")
+    def test_release_is_applied_before_the_next_acquisition(self):
+        session = self.session()
+        self.write(f"c/a?acquire={session}")
+        self.send_and_close(request(f"kv/c/a?release={session}"))
+        self.assertTrue(self.write(f"c/a?acquire={session}"))
         self.cluster.advance(0.1)
-        self.assertEqual(self.stored("c/a").value, b"one round trip")
+        self.assertEqual(self.entry("c/a")["Session"], session)
 
     def test_pending_writes_are_limited(self):
         self.patch(connections, "MAX_DRAINING", 2)

@@ -190,6 +190,24 @@ class OtherWriterTests(RestoreCase):
         self.assert_idle()
         self.assertEqual(self.keys("consul/agents/").keys(), stored)
 
+    def test_compaction_is_no_restore(self):
+        self.register()
+        self.tell("service/maintenance/a?enable=true")
+        self.tkv("service", "enable", "web", "10.0.0.9:80")
+        self.compact(self.put("other", ""))
+        self.cluster.advance(6)
+        self.assertEqual(self.ids(), ["a"])
+
+    def test_unchanged_maintenances_are_not_read(self):
+        """Each read counts against a quota."""
+        self.register()
+        self.tell("service/maintenance/a?enable=true")
+        self.cluster.advance(6)
+        reads, read = [], self.registry._guard._read
+        self.patch(self.registry._guard, "_read", lambda *arguments: reads.append(arguments) or read(*arguments))
+        self.cluster.advance(6)
+        self.assertEqual(reads, [])
+
     def test_operator_can_end_a_maintenance(self):
         self.register()
         self.tell("service/maintenance/a?enable=true")

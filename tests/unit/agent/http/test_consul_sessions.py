@@ -233,6 +233,21 @@ class SessionAdoptionTests(SessionsCase):
         self.cluster.advance(2)
         if restarts:
             self.restart()
+        for _ in range(2):
+            self.restore(backup)
+        self.restart()
+        self.assertEqual([self.exists(session) for session in sessions], [True, False, False])
+
+    def test_restore_does_not_revive_a_destroyed_session_of_another_node(self):
+        self.sessions.node = "n2"
+        session = self.session(Checks=[])
+        self.restart()
+        backup = [self.stored(f"consul/sessions/{session}")]
+        self.destroy(session)
+        self.restore(backup)
+        self.assertFalse(self.exists(session))
+
+    def restore(self, backup):
         self.cluster.stop(1)
         self.member.stop()
         self.cluster.advance(3)
@@ -244,9 +259,7 @@ class SessionAdoptionTests(SessionsCase):
             for _ in range(3 if pair is backup[-1] else 1):  # The revision catches up before the agent reconnects.
                 self.run_now(channel.unary(PUT, PutRequest(key=pair.key, value=pair.value, lease=pair.lease)))
         self.cluster.down.clear()
-        self.cluster.advance(3)
-        self.restart()
-        self.assertEqual([self.exists(session) for session in sessions], [True, False, False])
+        self.cluster.advance(5)
 
     def test_node_has_capitals_and_is_found_without_them(self):
         self.sessions.node = "N1"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from http import HTTPStatus
@@ -9,8 +10,9 @@ from typing import Final
 
 import orjson
 
+from twistedkv.agent.http.consul.changequeue import ChangeQueue
 from twistedkv.agent.http.consul.keys.exposed import ExposedKeys
-from twistedkv.agent.http.consul.keys.operations import UNCOMMITTED, Operation, parse_operations
+from twistedkv.agent.http.consul.keys.operations import UNCOMMITTED, Draft, Operation, parse_operations
 from twistedkv.agent.http.consul.keys.table import KeyOrPrefix
 from twistedkv.agent.http.consul.keys.transactions import KeyTransaction
 from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
@@ -47,6 +49,7 @@ class KeyRoutes:
 
     def __init__(self, keys: ExposedKeys) -> None:
         self._keys = keys
+        self._by_session = ChangeQueue(lambda names: names)
         self._cached = lru_cache(_CACHED_LISTS)(lambda _selection, _separator, _rewinds: _EncodedKeys())
 
     def must_fail_in_outage(self, key: bytes, query: ConsulQuery) -> bool:
@@ -112,7 +115,7 @@ class KeyRoutes:
     async def transact(self, body: bytes) -> tuple[HTTPStatus, dict[str, object]]:
         """Run the transaction in the body of a request, and return the status and the JSON of the response."""
         operations = parse_operations(body)
-        draft, revision = await KeyTransaction(self._keys, operations).run()
+        draft, revision = await self._run(operations)
         errors = [{"OpIndex": position, "What": str(error)} for position, error in draft.errors.items()]
         results = [entry.fields(key) for key, entry in draft.results]
         for result in results:
@@ -137,10 +140,20 @@ class KeyRoutes:
         return response.responses[0].response_txn if response.succeeded else None
 
     async def _write(self, operation: Operation) -> bool:
-        draft, _ = await KeyTransaction(self._keys, [operation]).run()
+        draft, _ = await self._run([operation])
         if draft.errors and draft.errors[0].status != HTTPStatus.CONFLICT:
             raise draft.errors[0]
         return not draft.errors
+
+    async def _run(self, operations: Sequence[Operation]) -> tuple[Draft, int]:
+        """Run a transaction after those that lock or unlock the same key for the same session.
+
+        A client may send a release, close the connection, and acquire the key again. If the release were applied last,
+        the client would believe that it holds a lock that is free.
+        """
+        transaction = KeyTransaction(self._keys, operations)
+        locks = {(each.session, each.key) for each in operations if each.verb in ("lock", "unlock")}
+        return await (self._by_session.run(locks, transaction.run) if locks else transaction.run())
 
     async def _revision(self, selection: KeyOrPrefix, query: ConsulQuery) -> int:
         """Make the mirrors as new as the query requires, and return a revision that the cluster has reached."""

@@ -20,7 +20,7 @@ from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_temporary
-from twistedkv.errors import KVError
+from twistedkv.errors import KVError, TooManyOpsError
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import TxnRequest
 from twistedkv.scheduling.deferreds import all_of
@@ -90,7 +90,11 @@ class PendingWrites:
         reading = TxnRequest(compare=request.compare, success=[*request.success, *reads], failure=request.failure)
         reading.failure.extend(reads if request.compare else ())
         try:
-            response = await self._channel.unary(TXN, reading)
+            try:
+                response = await self._channel.unary(TXN, reading)
+            except TooManyOpsError:
+                await self._channel.unary(TXN, request)
+                response = await self._channel.unary(TXN, TxnRequest(success=reads))
         except KVError as error:
             if not is_temporary(error):
                 raise

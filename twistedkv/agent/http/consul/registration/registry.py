@@ -20,9 +20,9 @@ from twisted.internet import defer
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
+from twistedkv.agent.http.consul.changequeue import ChangeQueue, Names
 from twistedkv.agent.http.consul.jsonobject import JSONObject
 from twistedkv.agent.http.consul.query import ConsulRequestError
-from twistedkv.agent.http.consul.registration.changequeue import ChangeQueue, Names
 from twistedkv.agent.http.consul.registration.checks import AgentCheck
 from twistedkv.agent.http.consul.registration.definitions import (
     CRITICAL,
@@ -99,7 +99,7 @@ class AgentRegistry(PersistentTask):
         self._catalog = catalog
         self._owners: dict[str, LocalService] = {}  # The service to which each check belongs, by check ID.
         self._registrations = NodeRegistrations(channel, node, retention_s, self._share_addresses)
-        self._guard = RestoreGuard(channel, node.name, self.prefix, self._restored)
+        self._guard = RestoreGuard(channel, catalog, node.name, self.prefix, self._restored)
         self._was_restored = False
         self._maybe_retired: dict[InstanceIdentity, Instance] = {}
         self._ttls = TTLStore(channel, catalog, self._guard, self.prefix + b"checks/", self._ttl_check)
@@ -322,7 +322,7 @@ class AgentRegistry(PersistentTask):
     def _catalog_changed(self, changes: StatusChanges) -> None:
         for identity, status in changes.items():
             if status is not None and identity.node == self.node.name and identity.service:
-                self._guard.include(maintenance_keys(status.instance) if status.maintenance else ())
+                self._guard.include(maintenance_keys(status.instance), may_exist=status.maintenance is not None)
                 if status.is_node_down or self._was_restored:
                     self._maybe_retired[identity] = status.instance
 

@@ -8,6 +8,7 @@ So the cluster's history decides. Suppose that the agent has seen ``services/gre
 
 - If a read at revision 90 returns the key, somebody has deleted it since then. The agent accepts that.
 - If that read returns anything else, or there is no such revision, the agent writes the key again.
+- If that revision is compacted, it does so only if it has lost its connection since the last check.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from typing import Final
 from twisted.internet.defer import Deferred
 
 from twistedkv.agent.messages import say
+from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.statuses import parse_entry
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.txn import Key
@@ -60,8 +62,13 @@ class RestoreGuard:
             lack the lease.
     """
 
-    def __init__(self, channel: Channel, node: str, prefix: bytes, on_restored: Callable[[bytes], None]) -> None:
+    def __init__(
+        self, channel: Channel, catalog: Catalog, node: str, prefix: bytes, on_restored: Callable[[bytes], None]
+    ) -> None:
         self._channel = channel
+        self._catalog = catalog
+        self._connections = catalog.connections  # The count at the last check that had no error.
+        self._changed: set[bytes] = set()  # The maintenance keys that the next check reads.
         self._node = node
         self._prefix = prefix
         self._on_restored = on_restored
@@ -75,13 +82,15 @@ class RestoreGuard:
         """Remember the result of a write by this agent."""
         self._known[key] = _KeyState.of(pair, revision)
 
-    def include(self, keys: Iterable[bytes]) -> None:
-        """Make a check due, and let it cover these keys, which may exist now."""
-        self._due_s = 0.0
+    def include(self, keys: Iterable[bytes], *, may_exist: bool) -> None:
+        """Check these maintenance keys soon, if they may exist now or did so before."""
         # The caller's catalog lags, so a key that is new there may already have existed at a recent check.
         is_recent = self._channel.reactor.seconds() < self._checked_s + _CATALOG_LAG_S
         for key in keys:
-            self._known.setdefault(key, _KeyState(self._earlier_revision if is_recent else self._revision))
+            if may_exist or key in self._known:
+                self._known.setdefault(key, _KeyState(self._earlier_revision if is_recent else self._revision))
+                self._changed.add(key)
+                self._due_s = 0.0
 
     async def check_if_due(self) -> None:
         """Call :meth:`check` if it is time. This never fails."""
@@ -96,22 +105,35 @@ class RestoreGuard:
         self._checked_s = self._channel.reactor.seconds()
         self._due_s = self._checked_s + _CHECK_INTERVAL_S
         reader, known = RangeReader(self._channel, self._prefix), self._known.copy()
+        connections, changed = self._catalog.connections, self._changed.copy()
         pairs = {pair.key: pair async for page in reader.pages() for pair in page}
         for key in pairs.keys() - self._known.keys():
             known[key] = self._known[key] = _KeyState(self._revision)
         self._earlier_revision, self._revision = self._revision, reader.revision
-        checks = [self._check_key(key, state, pairs.get(key), reader.revision) for key, state in known.items()]
-        await all_of([Deferred.fromCoroutine(check) for check in checks])
+        self._changed -= changed
+        checks = [
+            self._check_key(key, state, pairs.get(key), reader.revision)
+            for key, state in known.items()
+            if key.startswith(self._prefix) or key in changed or state.value is None or self._was_interrupted
+        ]
+        if all(await all_of([Deferred.fromCoroutine(check) for check in checks])):
+            self._connections = connections
         return pairs
 
-    async def _check_key(self, key: bytes, known: _KeyState, found: KeyValue | None, revision: int) -> None:
+    @property
+    def _was_interrupted(self) -> bool:
+        return not self._catalog.is_current or self._catalog.connections != self._connections
+
+    async def _check_key(self, key: bytes, known: _KeyState, found: KeyValue | None, revision: int) -> bool:
+        """Returns False after an error."""
         try:
             if not key.startswith(self._prefix):
                 found = await self._read(key, revision)
             is_own = self._is_own(key, known.value if found is None else found.value)
-            is_accepted = not is_own or known.matches(found) or await self._is_in_history(key, known)
+            is_newer = found is not None and found.mod_revision > known.revision
+            is_accepted = not is_own or is_newer or known.matches(found) or await self._is_in_history(key, known)
             if self._known.get(key) is not known:  # This agent has written the key meanwhile.
-                return
+                return True
             if not is_accepted:
                 await self._write_back(key, known, found)
             elif found is None:
@@ -119,7 +141,10 @@ class RestoreGuard:
             else:
                 self._known[key] = _KeyState.of(found, revision)
         except KVError as error:
+            self._changed.add(key)
             self._failed(key, error)
+            return False
+        return True
 
     def _is_own(self, key: bytes, value: bytes | None) -> bool:
         """False for a maintenance that an operator or the agent of another node has begun."""
@@ -128,9 +153,12 @@ class RestoreGuard:
         return False
 
     async def _is_in_history(self, key: bytes, known: _KeyState) -> bool:
-        with suppress(CompactedError, FutureRevisionError):
+        try:
             return not known.revision or known.matches(await self._read(key, known.revision))
-        return False
+        except CompactedError:
+            return not self._was_interrupted
+        except FutureRevisionError:
+            return False
 
     async def _read(self, key: bytes, revision: int) -> KeyValue | None:
         response = await self._channel.unary(RANGE, RangeRequest(key=key, revision=revision))
@@ -144,6 +172,7 @@ class RestoreGuard:
         # If this has undone a concurrent write of the agent, the next check finds that at this revision.
         latest = _KeyState(0) if known.lease and self._known[name] is known else self._known[name]
         self._known[name] = replace(latest, revision=response.header.revision)
+        self._changed.add(name)
         self._on_restored(name)
         if response.succeeded and not known.lease:
             say(f"the cluster seems to have been restored; corrected {printable(name)}")

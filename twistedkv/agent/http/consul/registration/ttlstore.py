@@ -15,8 +15,8 @@ from math import ceil
 import orjson
 from twisted.internet.defer import Deferred
 
+from twistedkv.agent.http.consul.changequeue import ChangeQueue
 from twistedkv.agent.http.consul.jsonobject import JSONObject
-from twistedkv.agent.http.consul.registration.changequeue import ChangeQueue
 from twistedkv.agent.http.consul.registration.checks import AgentCheck
 from twistedkv.agent.http.consul.registration.definitions import CRITICAL, checked_status
 from twistedkv.agent.http.consul.registration.restoreguard import RestoreGuard

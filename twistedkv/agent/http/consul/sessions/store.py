@@ -56,7 +56,7 @@ MAX_KEPT_SESSIONS: Final = 10_000  # The agent renews at most this many.
 
 _INTERVAL_S: Final = NODE_LEASE_S / 3
 _READ_INTERVAL_S: Final = 300  # This bounds the sets of new and of ended sessions.
-_POLL_S: Final = 0.5
+_POLL_S: Final = 1.0
 _RECENT_S: Final = 3  # A running agent has renewed some lease within this time.
 _CONCURRENT_CHECKS: Final = 100
 _LONGEST_LEASE_S: Final = 9_000_000_000  # This is the server's limit, 285 years.
@@ -190,10 +190,10 @@ class ClusterSessions(PersistentTask):
         sessions, revision = await self.read()
         own = {found.id: found for found in sessions if found.session.is_on(self.node)}
         unknown = own.keys() - self._live - self._new
-        revived = (own.keys() & gone) | {name for name in unknown if own[name].revision <= self._revision}
-        await self._end([own[name] for name in revived], "it had ended before the cluster was restored")
+        revived = gone | {name for name in unknown if own[name].revision <= self._revision}
+        await self._end([found for found in sessions if found.id in revived], "a restore has revived it")
         earlier = [own[name] for name in own.keys() - revived - self._new]
-        self._live, self._revision = set(own), revision
+        self._live, self._revision = own.keys() - revived, revision
         self._new -= new
         self._gone -= gone
         return sorted(earlier, key=lambda found: found.revision)
@@ -201,12 +201,12 @@ class ClusterSessions(PersistentTask):
     async def _end_revived(self) -> None:
         """Read the sessions after each interruption, which may have been a restore. A watch would need more quota."""
         clock = self._channel.reactor
-        due_s = clock.seconds() + _READ_INTERVAL_S
+        connections, due_s = self._catalog.connections, clock.seconds() + _READ_INTERVAL_S
         while True:
             await deferLater(clock, _POLL_S)
-            if not self._catalog.is_current:
-                due_s = 0
-            elif due_s <= clock.seconds():
+            if connections != self._catalog.connections:
+                connections, due_s = self._catalog.connections, 0
+            if due_s <= clock.seconds():
                 try:
                     await self._read_own()
                 except KVError as error:
@@ -233,7 +233,7 @@ class ClusterSessions(PersistentTask):
             await self._channel.unary(PUT, PutRequest(key=SESSIONS + found.id.encode(), value=value, ignore_lease=True))
 
     async def _end_rebooted(self, sessions: Sequence[StoredSession]) -> None:
-        """End the sessions of another boot, unless they belong to a running machine that has the same node name."""
+        """End the sessions of another boot, unless an agent with the same node name is renewing some of them."""
         for _ in range(2 * _RECENT_S):
             idle_s = await self._idle_s(sessions)
             if idle_s is None or idle_s > _RECENT_S:
