@@ -222,6 +222,9 @@ bench-large: .venv/.dev etcd ## Compare large requests and stores with etcd; thr
 bench-cluster: .venv/.dev etcd ## Send the heavy requests to three members with a million keys, on etcd and on each storage.
 	$(PY) -m bench.large --rows=cluster --size=1 --results=build/cluster.jsonl
 
+bench-fleet: .venv/.dev etcd ## Compare a storm of handshakes, and a rolling restart under 3,000 clients, with etcd, in 30 minutes.
+	$(PY) -m bench.headline --tables storm restart --pairs=3
+
 bench-fairness: .venv/.dev etcd ## Compare a quiet client's latency beside a noisy one with etcd, in under five minutes.
 	$(PY) -m bench.neighbours
 

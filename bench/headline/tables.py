@@ -8,10 +8,11 @@ from typing import Any, Final
 
 from bench.headline.clusters import Setup
 from bench.headline.failover import CLIENTS, Failover
+from bench.headline.fleet import RollingRestart, Storm
 from bench.headline.generators import H2load, Load, Method
 from bench.headline.runs import LoadTest
 
-Experiment = LoadTest | Failover
+Experiment = LoadTest | Failover | Storm | RollingRestart
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +100,22 @@ TABLES: Final = {
         _RATE,
         _COSTS,
     ),
+    "storm": Table(
+        "Handshakes with one member, all at once",
+        {"3,000 clients": Storm(_SINGLE, 3000)},
+        Column("ms that a connected client waits", lambda storm: storm.longest_wait_ms, ",d"),
+        (Column("failed", lambda storm: storm.failed, ",d"), Column("CPU ms", lambda storm: storm.cpu_ms, ".1f")),
+    ),
+    "restart": Table(
+        "Rolling restart, a lease of 10 s for each client",
+        {
+            "2,000 clients": RollingRestart(Setup(members=3), 2000),
+            "3,000 clients": RollingRestart(Setup(members=3), 3000),
+            "3,000 clients, with a user": RollingRestart(_LOCAL, 3000),
+        },
+        Column("lost leases", lambda restart: restart.lost_leases, ",d"),
+        (Column("share of a core at rest", lambda restart: restart.share_at_rest, ".0%"),),
+    ),
     "saturated": Table(
         "One member under h2load",
         {
@@ -110,4 +127,4 @@ TABLES: Final = {
         _COSTS,
     ),
 }
-DEFAULT_TABLES: Final = [name for name in TABLES if name != "saturated"]  # That one shows the cost of features.
+DEFAULT_TABLES: Final = [name for name in TABLES if name not in ("storm", "restart", "saturated")]

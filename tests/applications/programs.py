@@ -46,8 +46,12 @@ def go_program() -> Path:
 
 
 def etcd_go_example() -> Path:
-    """Return the path of the manual's program for etcd's Go client, built with the modules of etcd 3.7."""
-    source = example("etcd/main.go")
+    """Return the path of the manual's program for etcd's Go client."""
+    return etcd_go_program(example("etcd/main.go"))
+
+
+def etcd_go_program(source: Path) -> Path:
+    """Build a Go program with the modules of etcd 3.7, and return its path."""
     module = ROOT / "tests" / "support" / "etcd" / V3_7
     digest = sha256(source.read_bytes() + (module / "go.sum").read_bytes()).hexdigest()[:12]
 
