@@ -37,6 +37,9 @@ MAX_UNANSWERED: Final = 50_000
 # The limit on renewals that wait for the leader. At a round-trip time of 100 ms, it allows 20,000 a second. A leader
 # that takes no batches needs about two seconds for them, which is how long they can delay other clients.
 MAX_FORWARDED: Final = 2048
+# A renewal is not urgent if the stream's previous one was for the same lease, at least this long ago, and at least half
+# of the TTL is left. Clients renew like that in the background, after a third of the TTL.
+PERIODIC_S: Final = 1.0
 
 
 @dataclass(slots=True)
@@ -97,6 +100,7 @@ class KeepAliveStream:
         self._forwarding: dict[_LeaseRenewal, Deferred[int]] = {}
         # A long permission check. No requests are read meanwhile, because each check needs a copy of the lease's keys.
         self._checking: Deferred[None] | None = None
+        self._previous: _LeaseRenewal | None = None  # The last renewal that was forwarded and has a result.
         self._is_updating = False
         self._is_paused = False
         self._is_half_closed = False
@@ -161,8 +165,15 @@ class KeepAliveStream:
     def _forward_first(self) -> None:
         renewal = self._queued.popleft()
         self.forwarded.record(len(self._forwarding), len(self._forwarding) + 1)
-        self._forwarding[renewal] = renewing = self.forward.renew(renewal.lease_id)
+        is_urgent = not self._is_periodic(renewal.lease_id)
+        self._forwarding[renewal] = renewing = self.forward.renew(renewal.lease_id, is_urgent=is_urgent)
         renewing.addBoth(self._renewed, renewal)
+
+    def _is_periodic(self, lease_id: int) -> bool:
+        previous = self._previous
+        if previous is None or previous.lease_id != lease_id:
+            return False
+        return PERIODIC_S <= self.now_s() - previous.renewed_s <= (previous.ttl_s or 0) / 2
 
     def _renewed(self, result: int | Failure, renewal: _LeaseRenewal) -> None:
         self.forwarded.record(len(self._forwarding), len(self._forwarding) - 1)
@@ -173,6 +184,7 @@ class KeepAliveStream:
             renewal.ttl_s, renewal.error = 0, None if result.check(LeaseNotFoundError) else result.value
         else:
             renewal.ttl_s, renewal.renewed_s = result, self.now_s()
+            self._previous = renewal
         self._update()
 
     def _renew_outdated(self, now_s: float) -> None:

@@ -37,6 +37,9 @@ from twistedkv.server.waiters import ApplyWait
 # The limit on concurrent requests to a leader that takes no batches, which allows 960 a second at a round-trip time of
 # 100 ms. Each needs a connection, and the limit leaves some of the link's MAX_REQUESTS for other requests.
 MAX_POSTS: Final = 96
+# A message costs both members several times as much as a renewal in it. So a renewal that is not urgent waits for
+# others until the previous batch is this old.
+BATCH_INTERVAL_S: Final = 0.05
 
 _log = Logger()
 
@@ -80,15 +83,19 @@ class LeaseForward:
         self._unsent_others: OrderedDict[int, _PendingQuery] = OrderedDict()
         self._posts: dict[int, Deferred[LeaseAnswer]] = {}  # The HTTP requests in progress.
         self._leader = 0  # The leader at the last call of check_leader().
-        self._is_send_scheduled = False
+        self._is_send_scheduled = self._is_batch_scheduled = False
+        self._next_batch_s = -inf
 
-    def renew(self, lease_id: int) -> Deferred[int]:
+    def renew(self, lease_id: int, *, is_urgent: bool = True) -> Deferred[int]:
         """Renew a lease at the leader; fires with its TTL. Cancelling stops further attempts.
 
         Fails with :class:`LeaseNotFoundError`. It may also fail with :class:`NoLeaderError`,
         :class:`RequestTimeoutError` or :class:`StoppedError`; then the lease may or may not have been renewed.
+
+        Args:
+            is_urgent: if false, the renewal may wait for up to :data:`BATCH_INTERVAL_S`.
         """
-        return self._ask(lease_id, renew=True).addCallback(lambda answer: answer.TTL)
+        return self._ask(lease_id, renew=True, is_urgent=is_urgent).addCallback(lambda answer: answer.TTL)
 
     async def time_to_live(self, lease_id: int, *, catch_up: bool) -> TimeToLive:
         """The remaining TTL of a lease, without its keys. Fails as :meth:`renew` does.
@@ -104,14 +111,20 @@ class LeaseForward:
             await self.reads.until_readable()
         return TimeToLive(lease_id, ttl_after(answer.TTL, self.clock.seconds() - answered_s), answer.grantedTTL, [])
 
-    def _ask(self, lease_id: int, *, renew: bool) -> Deferred[LeaseAnswer]:
+    def _ask(self, lease_id: int, *, renew: bool, is_urgent: bool = True) -> Deferred[LeaseAnswer]:
         if self.lifecycle.stopped:
             return fail(StoppedError())
         request_id = self.new_id()
         answer: Deferred[LeaseAnswer] = Deferred(lambda _: self._forget(request_id))
         query = LeaseQuery(request_id=request_id, ID=lease_id, renew=renew)
         self._pending[request_id] = pending = _PendingQuery(query, answer, self.clock.seconds() + self.timeout_s)
-        self._enqueue(pending)
+        if is_urgent or (wait_s := self._next_batch_s - self.clock.seconds()) <= 0:
+            self._enqueue(pending)
+        else:
+            self._unsent_renewals[request_id] = pending
+            if not self._is_batch_scheduled:
+                self._is_batch_scheduled = True
+                self.lifecycle.later(min(wait_s, BATCH_INTERVAL_S), self._batch_is_due)
         return answer
 
     # --- called by the member ------------------------------------------------------------------------
@@ -172,6 +185,10 @@ class LeaseForward:
             self._is_send_scheduled = True
             self.lifecycle.later(0, self._send)
 
+    def _batch_is_due(self) -> None:
+        self._is_batch_scheduled = False
+        self._schedule_send()
+
     def _send(self) -> None:
         self._is_send_scheduled = False
         me, leader = self.node.config.id, self._leader
@@ -182,7 +199,8 @@ class LeaseForward:
         elif not version.batches_leases:
             self._post_some(leader)
         elif batch := self._take_unsent():
-            repeat_s = self.clock.seconds() + self.resend_s
+            now_s = self.clock.seconds()
+            repeat_s, self._next_batch_s = now_s + self.resend_s, now_s + BATCH_INTERVAL_S
             for pending in batch:
                 pending.repeat_s = repeat_s
             context = LeaseQueries(queries=[pending.query for pending in batch]).SerializeToString()

@@ -13,6 +13,7 @@ from twistedkv.pb.lease_pb2 import LeaseAnswer, LeaseAnswers, LeaseQueries
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest
 from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.raft.messages import Message, MessageType
+from twistedkv.server.lease.forward import BATCH_INTERVAL_S
 
 LEADER = 0xB
 FORWARDED, UNANSWERED = 8, 40  # The member's limits in these tests.
@@ -95,6 +96,26 @@ class KeepAliveStreamTests(SynchronousTestCase):
         self.assertEqual((call.responses, call.done), ([], False))
         self.answer(1, ttl_s=5)
         self.assertEqual((call.responses, call.done, call.error), ([(1, 5), (2, 0), (3, 10)], True, None))
+
+    def test_only_periodic_renewals_wait_for_a_batch(self):
+        """Those in a loop, late ones and those of another lease are sent at once, like any on a quiet member."""
+        for pause_s, lease_id, is_busy, waits in (
+            (3.3, 1, True, True),
+            (3.3, 1, False, False),
+            (0.5, 1, True, False),
+            (5.5, 1, True, False),
+            (3.3, 2, True, False),
+        ):
+            call = self.open(1)
+            self.answer(*self.forwarded())
+            self.member.clock.advance(pause_s)
+            if is_busy:
+                self.open(3)
+                self.answer(*self.forwarded())
+            call.ask(lease_id)
+            at_once = self.forwarded()
+            self.member.clock.advance(BATCH_INTERVAL_S)
+            self.assertEqual((at_once, self.forwarded()), ([], [lease_id]) if waits else ([lease_id], []))
 
     def test_the_wait_for_an_earlier_response_is_subtracted(self):
         """What is left is rounded down, except after a very short wait. The first response loses nothing."""
