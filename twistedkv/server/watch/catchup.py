@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from math import inf
 from typing import Protocol
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -28,6 +29,12 @@ _TOO_LARGE = "twistedkv: the previous values are too large for the member's memo
 LARGE_GROUP = 50
 LARGE_GROUP_WAIT_S = 0.1  # etcd watchable_store.go, watchResyncPeriod
 _LARGE_GROUP_WAITS = 10
+# The watches of quiet keys resume from old revisions, and would keep a member busy with searching the same history.
+# So after a round for this many new watches that had more revisions than events, further watches join only after a
+# multiple of its duration.
+RESUMING_WATCHES = 8
+RESUMING_WAIT_FACTOR = 9
+MAX_RESUMING_WAIT_S = 1.0
 
 # Rounds serve the watches that are furthest behind, so that they join the others. Each nth round serves the watches
 # that are least behind, or those would wait for as long as new watches arrive.
@@ -74,6 +81,8 @@ class CatchUpGroup:
         self._watches = WatchGroups()
         self._rounds = 0
         self.waits = 0  # The number of waits for a large group since the last round.
+        self._admits_from_s = -inf
+        self._revisions = 0  # The number of revisions in all batches so far.
         self._running = False
         self._timer: IDelayedCall | None = None
         self._last_error = RepeatedError()
@@ -110,14 +119,22 @@ class CatchUpGroup:
         feed = self._feed
         last: int | None = 0
         while last is not None and (self._watches or self._arrived):
-            is_large = not self._from_memory and len(self._arrived) >= LARGE_GROUP
-            yield from self._admit()
+            began_s = feed.reactor.seconds()
+            admitted = 0 if self._admission_wait_s() else len(self._arrived)
+            if admitted:
+                yield from self._admit()
+            elif not self._watches:
+                break
+            is_large = not self._from_memory and admitted >= LARGE_GROUP
             if is_large and self.waits < _LARGE_GROUP_WAITS:
                 self.waits += 1
                 break
-            self.waits = 0
-            newest = feed.synced_revision
+            are_many, self.waits = self.waits > 0 or admitted >= RESUMING_WATCHES, 0
+            newest, revisions, events = feed.synced_revision, self._revisions, feed.delivery.events
             last = yield from self._round()
+            if are_many and self._revisions - revisions > feed.delivery.events - events:
+                now_s = feed.reactor.seconds()
+                self._admits_from_s = now_s + min(RESUMING_WAIT_FACTOR * (now_s - began_s), MAX_RESUMING_WAIT_S)
             if self._from_memory and self._watches and last is not None and last >= newest and feed.held_by is None:
                 # Only what came during this round is missing. If more could come during the next one, watches that
                 # need several turns for a round would never be synced.
@@ -129,7 +146,12 @@ class CatchUpGroup:
                 yield
         self._running = False
         if self._watches or self._arrived:
-            self._schedule(RETRY_S if last is None else LARGE_GROUP_WAIT_S)
+            wait_s = LARGE_GROUP_WAIT_S if self.waits else self._admission_wait_s()
+            self._schedule(RETRY_S if last is None else wait_s)
+
+    def _admission_wait_s(self) -> float:
+        wait_s = self._admits_from_s - self._feed.reactor.seconds()
+        return wait_s if 0 < wait_s < 2 * MAX_RESUMING_WAIT_S else 0.0  # The clock may have been set back.
 
     def _let_go(self) -> None:
         if self._feed.held_by is self:
@@ -155,6 +177,7 @@ class CatchUpGroup:
         found: dict[WatchGroup, EventList] = {}
         try:
             batch = yield from self._read(first)
+            self._revisions += batch.last - first + 1
             found = yield from self._watches.match(batch.change_sets, self._budget)
             last = 0 if self._was_dropped(first) else (yield from self._deliver(first, batch, found))
         except BackendError as error:

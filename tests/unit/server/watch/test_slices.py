@@ -273,6 +273,26 @@ class CostTests(SynchronousTestCase):
             world.clock.advance(LARGE_GROUP_WAIT_S)
         self.assertEqual((received, world.database.calls), (600, 2))
 
+    def test_searches_for_many_quiet_watches_have_pauses(self) -> None:
+        """The first search takes 50 ms. No pause follows if it was for few watches, or has found many events."""
+        for count, key, pauses in ((8, b"quiet", True), (7, b"quiet", False), (8, b"k", False)):
+            world = WatchWorld(recent=0)
+            for _ in range(3):
+                world.write((b"k", b""))
+            world.hold_queries = True
+            for _ in range(count):
+                world.open()[1].create(create(key, start_revision=2))
+            world.settle()
+            world.clock.advance(0.05)
+            world.answer_queries()
+            world.hold_queries = False
+            client, stream = world.open()
+            stream.create(create(start_revision=2))
+            world.clock.advance(0.44)
+            self.assertEqual(world.hub.behind, int(pauses))
+            world.clock.advance(0.02)
+            self.assertEqual(revisions(client), [2, 3, 4])
+
     def test_a_crowd_is_not_awaited_for_ever(self) -> None:
         """The first watches get their events although ever more arrive."""
         world = WatchWorld()
