@@ -38,6 +38,8 @@ GROUP: Final = 16  # This many connections are read together. Their data is in m
 DELIVERED_BYTES: Final = 16 << 10  # This much is delivered at a time, which can be several hundred requests.
 SHARED_DELIVERED_BYTES: Final = 4 << 10  # This replaces DELIVERED_BYTES while several clients use the member.
 MAX_HELD_S: Final = 0.001  # How long a response may wait while other connections are served.
+# If more connections are queued, epoll stops reporting them. Otherwise each turn would have to skip thousands.
+MAX_POLLED_IN_QUEUES: Final = 64
 # On other systems, the reactor reads the connections.
 SUPPORTED: Final = sys.platform == "linux" and hasattr(select, "epoll")
 
@@ -84,6 +86,7 @@ class Poller:
         self._queues: FairQueue[tuple[int, Pollable, bytes]] = FairQueue()
         # The connections in _queues. They must not be read again, or their data could get out of order.
         self._queued: set[Pollable] = set()
+        self._disabled: set[int] = set()  # The descriptors of queued connections that epoll does not report.
         self._is_serving_queues = False
 
     def add(self, descriptor: int, connection: Pollable) -> None:
@@ -112,6 +115,7 @@ class Poller:
         """Stop reading a connection. The descriptor should still be open."""
         if self._connections.pop(descriptor, None) is None:
             return
+        self._disabled.discard(descriptor)
         if self._connections:
             try:
                 self._epoll.unregister(descriptor)
@@ -218,9 +222,13 @@ class Poller:
         """Find the readable connections. Only those of clients with nothing queued are served at once."""
         for descriptor, events in self._epoll.poll(0):
             connection = self._connections.get(descriptor)
-            if connection is None or connection in self._queued:
+            if connection is None:
                 continue
-            if self._queues.waiting(connection.sender.client):
+            if connection in self._queued:
+                if len(self._queued) > MAX_POLLED_IN_QUEUES and descriptor not in self._disabled:
+                    self._epoll.modify(descriptor, 0)
+                    self._disabled.add(descriptor)
+            elif self._queues.waiting(connection.sender.client):
                 self._enqueue(descriptor, connection, b"")
             else:
                 self._ready.append((descriptor, events))
@@ -257,6 +265,9 @@ class Poller:
         descriptor, connection, data = self._queues.popleft()
         self._queued.remove(connection)
         try:
+            if descriptor in self._disabled and sys.platform == "linux":
+                self._disabled.remove(descriptor)
+                self._epoll.modify(descriptor, select.EPOLLIN)
             # A connection that is no longer registered is paused or closed.
             if not data and self._connections.get(descriptor) is connection:
                 data = connection.receive()

@@ -1,6 +1,7 @@
 """Clients take turns with their input and their output."""
 
 import os
+import select
 import socket
 from collections import defaultdict
 from functools import partial
@@ -75,6 +76,19 @@ class InputTests(SharedCase):
         self.connect("quiet")[0].send(b"x")
         self.turns(2)
         self.assertIn("quiet", self.served[:3])
+
+    def test_a_long_queue_is_not_polled_in_each_turn(self):
+        self.patch(poller, "MAX_POLLED_IN_QUEUES", 4)
+        ends = [self.connect(str(number))[0] for number in range(40)]
+        for expected in (b"x", b"xx"):
+            for end in ends:
+                end.send(b"x")
+            self.turns(2)
+            self.assertEqual(select.select([self.poller], [], [], 0)[0], [])
+            self.turns(50)
+            self.assertEqual([self.received[end] for end in ends], [expected] * 40)
+            self.write_batch.slicer.contention.note("a")
+            self.write_batch.slicer.contention.note("b")
 
     def test_data_keeps_its_order(self):
         dice, sent = Random(3), defaultdict(bytes)
