@@ -19,6 +19,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from tools.reference._markdown import from_plain, table
 from twistedkv.api import standby
 from twistedkv.app.member.exposure import PortExposure
+from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.member.standby import StandbyState
 from twistedkv.app.pki.cluster.reconciler import CertificateReconciler
 from twistedkv.app.pki.files.expiry import CertificateDates
@@ -179,6 +180,7 @@ def _member() -> Iterator[Metric]:
     )
     yield from MemberMetrics(member, _stand_in(not_promoted={"": 1})).collect()
     yield from PortExposure(load_config({}, {}), _stand_in()).collect()
+    yield from ClientPorts.collect(_stand_in(_ports={}))
 
 
 def _requests() -> Iterable[Metric]:

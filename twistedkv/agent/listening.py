@@ -6,8 +6,6 @@ and systemd allows a program only 1,024 descriptors unless it asks.
 
 from __future__ import annotations
 
-import resource
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -18,6 +16,7 @@ from twisted.protocols.policies import WrappingFactory
 
 from twistedkv.agent.messages import say
 from twistedkv.protocols.sockets.deadpeers import ProbingPort
+from twistedkv.protocols.sockets.descriptors import raise_descriptor_limit
 from twistedkv.scheduling.reactor import Reactor
 
 MAX_HTTP_CONNECTIONS: Final = 10_000
@@ -38,15 +37,7 @@ class ConnectionLimits:
 def reserve_descriptors() -> ConnectionLimits:
     """Raise the soft limit of the process as far as it is needed and allowed, and divide it among the protocols."""
     connections = MAX_HTTP_CONNECTIONS + MAX_DNS_CONNECTIONS
-    needed = connections + _OWN_DESCRIPTORS
-    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-    usable, allowed = (needed if limit == resource.RLIM_INFINITY else min(limit, needed) for limit in limits)
-    if usable < allowed:
-        _, hard = limits
-        with suppress(OSError, ValueError):  # This can fail on macOS, which has a further limit.
-            resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
-            usable = allowed
-    spare = usable - _OWN_DESCRIPTORS
+    spare = raise_descriptor_limit(connections + _OWN_DESCRIPTORS) - _OWN_DESCRIPTORS
     return ConnectionLimits(
         http=max(1, spare * MAX_HTTP_CONNECTIONS // connections),
         dns=max(1, spare * MAX_DNS_CONNECTIONS // connections),

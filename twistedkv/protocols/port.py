@@ -33,17 +33,25 @@ from zope.interface import implementer
 
 from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.protocols.grpc.server import GrpcServerConnection
+from twistedkv.protocols.handover import FEW_CLIENTS, STEP_S, clients_in_step
 from twistedkv.protocols.http2.frames import PREFACE
 from twistedkv.protocols.httpserver import HTTP1Connection
 from twistedkv.protocols.memory import UNCOUNTED_BYTES, RequestMemory, StalledOutput
 from twistedkv.protocols.porttimers import PortTimers
 from twistedkv.protocols.rpc import CallPeer
+from twistedkv.protocols.sockets.descriptors import usable_descriptors
 from twistedkv.protocols.sockets.poller import SUPPORTED, Poller
 from twistedkv.protocols.sockets.sharedport import listen_tcp
 from twistedkv.protocols.sockets.transport import DirectTransport, ProtocolFactory
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.detector import TLSDetector
-from twistedkv.protocols.tls.layer import HandshakeLimiter, ServerContext, TLSTransport
+from twistedkv.protocols.tls.handshakes import (
+    HANDSHAKE_BYTES,
+    MAX_PENDING_HANDSHAKES,
+    PENDING_HANDSHAKES,
+    HandshakeLimiter,
+)
+from twistedkv.protocols.tls.layer import OVERDUE_CHECK_S, ServerContext, TLSTransport
 from twistedkv.protocols.tls.refusals import HTTP1_REFUSAL
 from twistedkv.protocols.tls.revocation import RevocationWatch
 from twistedkv.scheduling.fairness import ConnectionClient
@@ -54,7 +62,7 @@ from twistedkv.scheduling.transitions import Transitions
 SILENCE_TIMEOUT_S: Final = 10.0
 # Calls in progress get only this long to finish, because a standby waits for this process to end.
 STOP_TIMEOUT_S: Final = 1.0
-BACKLOG: Final = 1024
+BACKLOG: Final = MAX_PENDING_HANDSHAKES  # The kernel lowers this to net.core.somaxconn.
 MAX_CONNECTIONS: Final = 65_536  # The limit for one port. Further connections are closed at once.
 
 _log = Logger()
@@ -154,6 +162,11 @@ class AcceptedConnection(Protocol):
         return self._grpc is not None and b"grpc-go/" in self._grpc.user_agent
 
     @property
+    def has_endless_call(self) -> bool:
+        """Whether the client has a call that it would continue at another member, such as a watch."""
+        return self._grpc is not None and self._grpc.has_endless_call
+
+    @property
     def request_bytes(self) -> int:
         """See :class:`~twistedkv.protocols.memory.BufferedConnection`."""
         protocol = self._grpc or self._http1
@@ -229,8 +242,15 @@ class AcceptedConnection(Protocol):
 
     def _timed_out(self) -> None:
         self._timeout = None
-        _log.info("closing the connection from {peer}: no data received", peer=self.transport.getPeer())
-        self.transport.abortConnection()
+        if not self._opening and self.transport.has_input():  # The member is late, and not the client.
+            self._timeout = self._port.reactor.callLater(OVERDUE_CHECK_S, self._timed_out)
+        else:
+            self._disconnect("no data received")
+
+    def _disconnect(self, reason: str) -> None:
+        if self._port.handshakes.may_log(reason, self._seconds()):
+            _log.info("closing the connection from {peer}: {reason}", peer=self.transport.getPeer(), reason=reason)
+        self.abort()
 
     def _cancel_timeout(self) -> None:
         if self._timeout is not None:
@@ -287,8 +307,7 @@ class AcceptedConnection(Protocol):
         due_s = inf if self._grpc is None else self._grpc.keep_alive(now_s)
         if due_s is not None:
             return due_s
-        _log.info("closing the connection from {peer}: no answer to a keepalive ping", peer=self.transport.getPeer())
-        self.abort()
+        self._disconnect("no answer to a keepalive ping")
         return inf
 
     def readConnectionLost(self) -> None:
@@ -349,7 +368,7 @@ class HTTPPort:
         self.timers = PortTimers(reactor, write_batch)
         self.request_memory = RequestMemory(memory)
         self._state = PortState.LISTENING
-        self._handshakes = HandshakeLimiter()  # All listeners share this limit.
+        self.handshakes = self._queue_for_clients(memory) if self.is_for_clients else HandshakeLimiter()
         can_poll = SUPPORTED and IReactorFDSet.providedBy(reactor)
         self._poller = Poller(reactor, write_batch, takes_turns=self.is_for_clients) if can_poll else None
         self._listeners: list[IListeningPort] = []
@@ -358,6 +377,14 @@ class HTTPPort:
         self.stalled_output = StalledOutput(reactor, self._open.values, memory)
         self._stopped: Deferred[None] = Deferred()
         self._deadline: IDelayedCall | None = None
+
+    def _queue_for_clients(self, memory: MemoryLimit) -> HandshakeLimiter:
+        fitting = max(memory.hard.size_bytes // 4 // HANDSHAKE_BYTES, PENDING_HANDSHAKES)
+        return HandshakeLimiter(
+            min(fitting, MAX_PENDING_HANDSHAKES),
+            self.write_batch.slicer,
+            lambda: len(self._open) / usable_descriptors(MAX_CONNECTIONS),
+        )
 
     def listen(
         self, host: str, port: int, context: ServerContext | None, *, plaintext: bool = False, shared: bool = False
@@ -433,7 +460,7 @@ class HTTPPort:
                 connection,
                 self.reactor,
                 context.wrap,
-                self._handshakes,
+                self.handshakes,
                 self._closed,
                 poller=self._poller,
                 http1_refusal=self._http1_refusal,
@@ -466,11 +493,14 @@ class HTTPPort:
         """Whether :meth:`stop` was called."""
         return self._state is not PortState.LISTENING
 
-    def stop(self, timeout_s: float = STOP_TIMEOUT_S) -> Deferred[None]:
+    def stop(self, timeout_s: float = STOP_TIMEOUT_S, is_gradual: Callable[[], bool] = lambda: False) -> Deferred[None]:
         """Stop listening, let open calls end, and close all connections.
 
-        Watches and other calls that never end are told at once to continue elsewhere.
-        Fires when all are closed. Connections that are still open after ``timeout_s`` are aborted.
+        Watches and other calls that never end are told to continue elsewhere.
+        Fires when all are closed. Connections that are still open ``timeout_s`` after that are aborted.
+
+        Args:
+            is_gradual: while this returns true, the clients with such calls leave in steps; see :mod:`.handover`.
         """
         stopped: Deferred[None] = Deferred()
         self._stopped.addCallback(stopped.callback)
@@ -480,19 +510,39 @@ class HTTPPort:
                 watch.stopService()
             closed = gatherResults([maybeDeferred(listener.stopListening) for listener in self._listeners])
             closed.addErrback(lambda failure: _log.failure("cannot stop listening", failure))
-            closed.addCallback(lambda _: self._drain(timeout_s))
+            closed.addCallback(lambda _: self._drain(timeout_s, is_gradual))
         return stopped
 
-    def _drain(self, timeout_s: float) -> None:
+    def _drain(self, timeout_s: float, is_gradual: Callable[[], bool]) -> None:
         self._state = TRANSITIONS[self._state][PortState.DRAINING]
-        self._deadline = self.reactor.callLater(timeout_s, self._abort_connections)
+        are_many = len(self._open) > FEW_CLIENTS and is_gradual()
+        staying = []
         with self.write_batch:
             for transport, connection in list(self._open.items()):
-                if connection.connected:
-                    connection.go_away()
-                else:
+                if not connection.connected:
                     transport.abortConnection()  # It is still in its handshake.
+                elif are_many and connection.has_endless_call:
+                    staying.append(connection)
+                else:
+                    connection.go_away()
+        if len(staying) > FEW_CLIENTS:
+            _log.info("handing {count} clients over to the other members", count=len(staying))
+        self._hand_over(staying, self.reactor.seconds(), timeout_s, is_gradual)
         self._finish()
+
+    def _hand_over(
+        self, staying: list[AcceptedConnection], began_s: float, timeout_s: float, is_gradual: Callable[[], bool]
+    ) -> None:
+        """Ask the next clients to leave. The timeout begins with the last of them."""
+        staying = [connection for connection in staying if connection.transport in self._open]
+        count = clients_in_step(len(staying), self.reactor.seconds() - began_s) if is_gradual() else len(staying)
+        if rest := staying[count:]:
+            self._deadline = self.reactor.callLater(STEP_S, self._hand_over, rest, began_s, timeout_s, is_gradual)
+        else:
+            self._deadline = self.reactor.callLater(timeout_s, self._abort_connections)
+        with self.write_batch:
+            for connection in staying[:count]:
+                connection.go_away()
 
     def _abort_connections(self) -> None:
         self._deadline = None
@@ -515,6 +565,7 @@ class HTTPPort:
             return
         self._state = TRANSITIONS[self._state][PortState.CLOSED]
         self.timers.stop()
+        self.handshakes.stop()
         if self._deadline is not None:
             self._deadline.cancel()
             self._deadline = None

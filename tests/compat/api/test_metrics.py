@@ -39,6 +39,8 @@ OWN = {  # The metrics that only twistedkv has, on a member without TLS and peer
     "twistedkv_raft_term",
     "twistedkv_reactor_longest_turn_cpu_seconds",
     "twistedkv_reactor_slow_turns_total",
+    "twistedkv_tls_handshakes_queued",
+    "twistedkv_tls_handshake_failures_total",
     "twistedkv_reactor_turn_duration_seconds",
     "twistedkv_storage_accepts_changes",
     "twistedkv_storage_info",

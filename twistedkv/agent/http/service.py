@@ -12,8 +12,10 @@ from twistedkv.agent.listening import ListeningService
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.protocols.sockets.transport import ProtocolFactory
 from twistedkv.protocols.tls.contexts import TLSConfig
-from twistedkv.protocols.tls.layer import HandshakeLimiter, ServerContext, TLSTransport
+from twistedkv.protocols.tls.handshakes import HandshakeLimiter
+from twistedkv.protocols.tls.layer import ServerContext, TLSTransport
 from twistedkv.scheduling.reactor import Reactor
+from twistedkv.scheduling.turns import Slicer
 
 
 class HTTPService(ListeningService):
@@ -36,7 +38,10 @@ class HTTPService(ListeningService):
     ) -> None:
         site: Factory[Any] = CatalogSite(catalog, reactor, consul)
         if tls is not None:
-            self.name, site = "HTTPS", _with_tls(site, tls, reactor)
+            handshakes = HandshakeLimiter(
+                max_connections, Slicer(reactor), lambda: len(self._factory.protocols) / max_connections
+            )
+            self.name, site = "HTTPS", _with_tls(site, tls, reactor, handshakes)
         super().__init__(reactor, address, max_connections, site)
 
 
@@ -54,7 +59,7 @@ class _WebTransport(TLSTransport):
         super().loseConnection()
 
 
-def _with_tls(site: Any, tls: TLSConfig, reactor: Reactor) -> Factory[Any]:
-    context, handshakes = ServerContext(tls, reactor, alpn=("http/1.1",)), HandshakeLimiter()
+def _with_tls(site: Any, tls: TLSConfig, reactor: Reactor, handshakes: HandshakeLimiter) -> Factory[Any]:
+    context = ServerContext(tls, reactor, alpn=("http/1.1",))
     context.current()  # This reports unusable files now, and not at the first connection.
     return ProtocolFactory(lambda: _WebTransport(site.buildProtocol(None), reactor, context.wrap, handshakes))

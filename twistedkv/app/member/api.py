@@ -127,11 +127,16 @@ class ClientPortsService(Service):
                 _log.info("serving {what} on {url}", what=what, url=str(url))
 
     def stopService(self) -> Deferred[Any]:
-        """Close the ports. The Deferred fires when the open calls have ended, or were aborted after a second."""
+        """Close the ports. The Deferred fires when the clients have left, or their calls were aborted."""
         super().stopService()
         self._rest.end_polls()
         self._stop_jobs()
-        return self.ports.stop().addCallback(self._drained)
+        return self.ports.stop(self._can_hand_over).addCallback(self._drained)
+
+    def _can_hand_over(self) -> bool:
+        """Whether the clients can continue at another member, and are served here until then."""
+        member = self._member
+        return not (member.stopped or member.is_leader) and member.has_usable_leader
 
     def _drained(self, _: object) -> None:
         self._end_sessions()

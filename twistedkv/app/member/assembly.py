@@ -142,6 +142,7 @@ class _Assembly:
         self._ports = ClientPorts(
             config, self._reactor, self._write_batch, self._client_tls, platform.wall_s, on_client=self._seen.saw
         )
+        self._metrics.include(self._ports)
 
     async def wait_as_standby(self, on_waiting: Callable[[], None]) -> KeyPreloader | None:
         """Wait until no other process serves this member. Returns the keys that were loaded meanwhile, if any."""

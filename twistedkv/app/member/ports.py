@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
+from prometheus_client.metrics_core import Metric
+from prometheus_client.registry import Collector
 from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.error import CannotListenError, ConnectionRefusedError
 from twisted.internet.interfaces import IProtocol
@@ -34,6 +36,7 @@ from twistedkv.protocols.tls.layer import ServerContext
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.builder import GRPC_OVERHEAD_BYTES
+from twistedkv.server.metrics.metrics import single
 
 _THIS_PROCESS: Final = "this process"  # The purpose of the port that has no address and serves only this process.
 
@@ -52,7 +55,7 @@ class OnlyInvitedError(KVError):
     code, text = Code.PERMISSION_DENIED, "twistedkv: an invitation is only for `twistedkv --join` or `tkv login`"
 
 
-class ClientPorts:
+class ClientPorts(Collector):
     """Opens the ports, and serves the API on them. What they serve can be replaced while they are open.
 
     Args:
@@ -172,9 +175,17 @@ class ClientPorts:
         """The certificates of the connected clients that are Go programs."""
         return set().union(*(port.go_certificates() for port in self._ports.values()))
 
-    def stop(self) -> Deferred[Any]:
+    def collect(self) -> Iterator[Metric]:
+        """The metrics of the TLS handshakes."""
+        limiters = [port.handshakes for port in self._ports.values()]
+        text = "TLS handshakes of clients that wait for this member."
+        yield single("twistedkv_tls_handshakes_queued", "gauge", text, sum(len(each.queued) for each in limiters))
+        text = "TLS handshakes of clients that this member has refused or aborted."
+        yield single("twistedkv_tls_handshake_failures_total", "counter", text, sum(each.failures for each in limiters))
+
+    def stop(self, is_gradual: Callable[[], bool] = lambda: False) -> Deferred[Any]:
         """Close the ports; see :meth:`HTTPPort.stop`. May be called twice."""
-        return gatherResults([*self._failed, *(port.stop() for port in self._ports.values())])
+        return gatherResults([*self._failed, *(port.stop(is_gradual=is_gradual) for port in self._ports.values())])
 
     def _gateway(self, methods: MethodTable, observer: CallObserver) -> JSONGateway:
         slicer = Slicer(self._reactor, contention=self._write_batch.slicer.contention)

@@ -39,6 +39,8 @@ from twistedkv.app.service import MemberService, assemble_member, explain, use_m
 from twistedkv.client.config.certificates import recording, uses_tls
 from twistedkv.config.options import Config
 from twistedkv.errors import RemovedError
+from twistedkv.protocols.port import MAX_CONNECTIONS
+from twistedkv.protocols.sockets.descriptors import raise_descriptor_limit
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.storage.wal.base import WALMissingError
 
@@ -186,6 +188,8 @@ def make_service(config: Config, reactor: object, log: ProcessLog | None = None,
     use_monotonic_time(reactor)
     if config.memory.hard.is_limited:
         reduce_reservations()
+    if sys.platform == "linux":  # Elsewhere, Twisted may use select(), which fails beyond 1,024 descriptors.
+        raise_descriptor_limit(MAX_CONNECTIONS)
     startup = StartupReporter()
     if daemon:
         startup.daemonise()

@@ -83,6 +83,11 @@ class GrpcServerConnection(CallConnection):
             elif isinstance(stream, GrpcCall):
                 self._end_if_endless(stream)
 
+    @property
+    def has_endless_call(self) -> bool:
+        """Whether :meth:`go_away` would end a call."""
+        return any(isinstance(each, GrpcCall) and each.head.path in ENDLESS_PATHS for each in self.streams.values())
+
     def interrupt_calls(self) -> None:
         """Give the open calls a status, because the connection is about to be aborted."""
         for stream in list(self.streams.values()):

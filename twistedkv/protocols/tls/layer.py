@@ -47,13 +47,14 @@ from twistedkv.protocols.tls.contexts import (
     client_context,
     server_context,
 )
+from twistedkv.protocols.tls.handshakes import HandshakeLimiter
 from twistedkv.protocols.tls.refusals import HTTP2_REFUSAL, RevocationEnforcer
 
 if TYPE_CHECKING:  # This package is slow to import, and seldom needed.
     from cryptography import x509
 
-HANDSHAKE_TIMEOUT_S: Final = 10.0  # Slower peers are disconnected (CVE-2026-73500).
-PENDING_HANDSHAKES: Final = 1024
+HANDSHAKE_TIMEOUT_S: Final = 10.0  # A client that takes longer for one of its steps is disconnected (CVE-2026-73500).
+OVERDUE_CHECK_S: Final = 1.0  # The timeout is extended by this much while it is the server's turn.
 RELOAD_INTERVAL_S: Final = 1.0
 RECORD_BYTES: Final = 16384  # The maximum plaintext of a record. RFC 8446 §5.1.
 # This much is encrypted at a time, so that there is never a full encrypted copy of a large response.
@@ -193,32 +194,6 @@ class ClientContext(ReloadingContext[ssl.SSLContext]):
         return wrap
 
 
-class HandshakeLimiter:
-    """Limits the number of unfinished handshakes.
-
-    At the limit the oldest one is aborted, so many silent connections cannot lock out clients that complete theirs.
-    """
-
-    def __init__(self, limit: int = PENDING_HANDSHAKES) -> None:
-        self._limit = limit
-        self._pending: dict[TLSTransport, None] = {}  # The oldest handshake is first.
-
-    def __len__(self) -> int:
-        return len(self._pending)
-
-    def enter(self, transport: TLSTransport) -> None:
-        """``transport`` has started its handshake."""
-        self._pending[transport] = None
-        if len(self._pending) > self._limit:
-            oldest = next(iter(self._pending))
-            del self._pending[oldest]
-            oldest.abortConnection()
-
-    def leave(self, transport: TLSTransport) -> None:
-        """The handshake of ``transport`` is over."""
-        self._pending.pop(transport, None)
-
-
 class TLSTransport(DirectTransport):
     """The transport of a TLS connection. The protocol ``inner`` is connected after a successful handshake.
 
@@ -227,12 +202,13 @@ class TLSTransport(DirectTransport):
 
     Args:
         wrap: creates our side of the connection from two memory buffers.
-        limiter: limits unfinished handshakes.
+        limiter: orders and limits unfinished handshakes.
         ready: fires when ``inner`` is connected; fails if the handshake does.
         http1_refusal: what a server sends to the holder of a revoked key, unless they have agreed on HTTP/2.
     """
 
     secure = True
+    _has_answered = False  # Whether a server has answered the client's first message.
 
     def __init__(
         self,
@@ -278,27 +254,47 @@ class TLSTransport(DirectTransport):
             return
         self._tls = tls
         self._read_record, self._encrypt = tls.read, tls.write
-        self._limiter.enter(self)
         self._handshake_timer = self._clock.callLater(self._handshake_timeout_s, self._too_slow)
-        self._handshake(tls)
+        if tls.server_side:
+            self._limiter.enter(self)
+        else:
+            self._handshake(tls)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._handshake_over()
         self._refuse(reason.value)
         super().connectionLost(reason if self._broken is None else Failure(self._broken))
 
+    def continue_handshake(self) -> None:
+        """Process what the other side has sent, unless a client has gone before it got an answer."""
+        tls = self._tls
+        if tls is None or self._state > OPEN:
+            return
+        if tls.server_side and not self._has_answered and self.has_peer_closed():
+            self.abort_handshake("the client has closed the connection")
+            return
+        if tls.server_side:
+            self.resumeProducing()
+        self._guard(self._handshake, tls)
+
+    def abort_handshake(self, reason: str) -> None:
+        """Log the reason, and close the connection."""
+        self._handshake_failed(self._error_log.info, reason)
+        self.abortConnection()
+
     def _handshake(self, tls: ssl.SSLObject) -> None:
         try:
             tls.do_handshake()
             check_handshake(tls, self._newer_rules)
         except ssl.SSLWantReadError:
+            if tls.server_side and self._outgoing.pending and self._handshake_timer is not None:
+                self._has_answered = True
+                self._handshake_timer.reset(self._handshake_timeout_s)
             self._flush()
         except ssl.SSLError as error:
             # The owner of a refused certificate is referred to this log. Other failures are often only port scans.
             is_refusal = tls.server_side and isinstance(error, ssl.SSLCertVerificationError)
-            log = self._error_log.warn if is_refusal else self._error_log.info
-            log("TLS handshake with {peer} failed: {error}", peer=self._peer_text, error=error)
-            self._handshake_over()
+            self._handshake_failed(self._error_log.warn if is_refusal else self._error_log.info, error)
             self._refuse(error)
             if isinstance(error, RevokedKeyError) and self._http1_refusal:
                 tls.write(HTTP2_REFUSAL if tls.selected_alpn_protocol() == "h2" else self._http1_refusal)
@@ -324,9 +320,17 @@ class TLSTransport(DirectTransport):
             self.dataReceived(b"")  # Read the data that came with the end of the handshake.
 
     def _too_slow(self) -> None:
-        _log.info("{peer} did not finish its handshake in time", peer=self._peer_text)
-        self._handshake_timer = None
-        self.abortConnection()
+        if self._tls is not None and self._tls.server_side and (self in self._limiter.queued or self.has_input()):
+            self._handshake_timer = self._clock.callLater(OVERDUE_CHECK_S, self._too_slow)
+        else:
+            self._handshake_timer = None
+            self.abort_handshake("it did not finish its handshake in time")
+
+    def _handshake_failed(self, log: Callable[..., None], error: ssl.SSLError | str) -> None:
+        self._limiter.failures += 1
+        if self._limiter.may_log(str(error), self._clock.seconds()):
+            log("TLS handshake with {peer} failed: {error}", peer=self._peer_text, error=error)
+        self._handshake_over()
 
     def _handshake_over(self) -> None:
         self._limiter.leave(self)
@@ -347,8 +351,9 @@ class TLSTransport(DirectTransport):
         self._incoming.write(data)
         if self._handshake_timer is None:
             return self._decrypted()
-        if self._tls is not None:
-            self._handshake(self._tls)
+        self._limiter.received(self)
+        if self in self._limiter.queued:
+            self.pauseProducing()
         return b""
 
     def _decrypted(self) -> bytes:
@@ -383,7 +388,8 @@ class TLSTransport(DirectTransport):
     def _ended(self, end: ssl.SSLError) -> None:
         """Handle the end of the incoming data: the peer has closed its side, or has sent invalid TLS."""
         if not isinstance(end, ssl.SSLZeroReturnError):
-            self._error_log.info("TLS error from {peer}: {error}", peer=self._peer_text, error=end)
+            if self._limiter.may_log(str(end), self._clock.seconds()):
+                self._error_log.info("TLS error from {peer}: {error}", peer=self._peer_text, error=end)
             self._broken = end
         if self._producer is None or self._broken is not None:
             self._finish()
