@@ -196,7 +196,7 @@ takeover: .venv/.dev etcd ## Replace a stopped etcd cluster that has a million k
 bench-headline: .venv/.dev etcd ## Compare latency, failover and throughput with etcd, and draw README's chart, in under 30 minutes. Needs root.
 	$(PY) -m bench.headline --chart=docs/images/performance.svg
 
-bench: bench-headline ## Compare a member with etcd, also under Kubernetes, the storages with each other, and the clients with their peers. Needs root, h2load and valgrind.
+bench: bench-headline bench-fleet ## Compare a member with etcd, also under Kubernetes, the storages with each other, and the clients with their peers. Needs root, h2load and valgrind.
 	$(PY) -m bench.lightload
 	for feature in encryption shipping; do $(PY) -m bench.headline --baseline=twistedkv --candidate=$$feature \
 		--tables=saturated --seconds=10 || exit; done

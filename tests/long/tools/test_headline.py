@@ -13,6 +13,7 @@ from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from bench.headline.clusters import SERVERS, Server, Setup, started_cluster
 from bench.headline.failover import CLIENTS, Failover, longest_gap_s
+from bench.headline.fleet import RollingRestart, Storm
 from bench.headline.generators import VALUE, EtcdBenchmark, H2load, Load, LoadFailed, Method, read_h2load
 from bench.headline.report import Pairs, Ratio, cell
 from bench.headline.runs import LoadTest
@@ -113,6 +114,14 @@ class HeadlineTests(SynchronousTestCase):
     def test_a_pause_before_the_failure_is_no_outage(self) -> None:
         """A write that is acknowledged just after the failure does not end the outage either."""
         self.assertEqual(longest_gap_s([1, 9, 11, 10, 15, 16], since_s=10.5), 4)
+
+
+class FleetTests(SynchronousTestCase):
+    def test_no_handshake_of_a_storm_fails(self) -> None:
+        self.assertEqual(Storm(Setup(1), 3000).run(SERVERS["twistedkv"], 0).failed, 0)
+
+    def test_a_rolling_restart_ends_no_lease(self) -> None:
+        self.assertEqual(RollingRestart(Setup(3), 600).run(SERVERS["twistedkv"], 0).lost_leases, 0)
 
 
 class DistanceTests(SynchronousTestCase):
