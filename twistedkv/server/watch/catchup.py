@@ -30,9 +30,10 @@ LARGE_GROUP = 50
 LARGE_GROUP_WAIT_S = 0.1  # etcd watchable_store.go, watchResyncPeriod
 _LARGE_GROUP_WAITS = 10
 # The watches of quiet keys resume from old revisions, and would keep a member busy with searching the same history.
-# So after a round for this many new watches that had more revisions than events, further watches join only after a
-# multiple of its duration.
+# A search is a round for this many new watches that has more revisions than events. While searches keep following each
+# other, further watches join only after a multiple of the last one's duration.
 RESUMING_WATCHES = 8
+SEARCHES_WITHOUT_WAIT = 3
 RESUMING_WAIT_FACTOR = 9
 MAX_RESUMING_WAIT_S = 1.0
 
@@ -82,6 +83,7 @@ class CatchUpGroup:
         self._rounds = 0
         self.waits = 0  # The number of waits for a large group since the last round.
         self._admits_from_s = -inf
+        self._searches = 0  # The number of searches that have followed each other closely.
         self._revisions = 0  # The number of revisions in all batches so far.
         self._running = False
         self._timer: IDelayedCall | None = None
@@ -133,8 +135,7 @@ class CatchUpGroup:
             newest, revisions, events = feed.synced_revision, self._revisions, feed.delivery.events
             last = yield from self._round()
             if are_many and self._revisions - revisions > feed.delivery.events - events:
-                now_s = feed.reactor.seconds()
-                self._admits_from_s = now_s + min(RESUMING_WAIT_FACTOR * (now_s - began_s), MAX_RESUMING_WAIT_S)
+                self._searched(began_s)
             if self._from_memory and self._watches and last is not None and last >= newest and feed.held_by is None:
                 # Only what came during this round is missing. If more could come during the next one, watches that
                 # need several turns for a round would never be synced.
@@ -148,6 +149,12 @@ class CatchUpGroup:
         if self._watches or self._arrived:
             wait_s = LARGE_GROUP_WAIT_S if self.waits else self._admission_wait_s()
             self._schedule(RETRY_S if last is None else wait_s)
+
+    def _searched(self, began_s: float) -> None:
+        self._searches = self._searches + 1 if began_s < self._admits_from_s + MAX_RESUMING_WAIT_S else 1
+        self._admits_from_s = now_s = self._feed.reactor.seconds()
+        if self._searches > SEARCHES_WITHOUT_WAIT:
+            self._admits_from_s += min(RESUMING_WAIT_FACTOR * (now_s - began_s), MAX_RESUMING_WAIT_S)
 
     def _admission_wait_s(self) -> float:
         wait_s = self._admits_from_s - self._feed.reactor.seconds()

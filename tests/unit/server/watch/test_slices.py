@@ -274,17 +274,23 @@ class CostTests(SynchronousTestCase):
         self.assertEqual((received, world.database.calls), (600, 2))
 
     def test_searches_for_many_quiet_watches_have_pauses(self) -> None:
-        """The first search takes 50 ms. No pause follows if it was for few watches, or has found many events."""
-        for count, key, pauses in ((8, b"quiet", True), (7, b"quiet", False), (8, b"k", False)):
+        """A search takes 50 ms. No pause follows a few of them, those for few watches, or those with many events."""
+        for rounds, count, key, pauses in (
+            (4, 8, b"q", True),
+            (3, 8, b"q", False),
+            (4, 7, b"q", False),
+            (4, 8, b"k", False),
+        ):
             world = WatchWorld(recent=0)
             for _ in range(3):
                 world.write((b"k", b""))
             world.hold_queries = True
-            for _ in range(count):
-                world.open()[1].create(create(key, start_revision=2))
-            world.settle()
-            world.clock.advance(0.05)
-            world.answer_queries()
+            for _ in range(rounds):
+                for _ in range(count):
+                    world.open()[1].create(create(key, start_revision=2))
+                world.settle()
+                world.clock.advance(0.05)
+                world.answer_queries()
             world.hold_queries = False
             client, stream = world.open()
             stream.create(create(start_revision=2))
