@@ -33,22 +33,19 @@ from zope.interface import implementer
 
 from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.protocols.grpc.server import GrpcServerConnection
-from twistedkv.protocols.handover import FEW_CLIENTS, STEP_S, clients_in_step
 from twistedkv.protocols.http2.frames import PREFACE
 from twistedkv.protocols.httpserver import HTTP1Connection
 from twistedkv.protocols.memory import UNCOUNTED_BYTES, RequestMemory, StalledOutput
 from twistedkv.protocols.porttimers import PortTimers
 from twistedkv.protocols.rpc import CallPeer
-from twistedkv.protocols.sockets.descriptors import usable_descriptors
+from twistedkv.protocols.sockets.descriptors import has_input, usable_descriptors
 from twistedkv.protocols.sockets.poller import SUPPORTED, Poller
 from twistedkv.protocols.sockets.sharedport import listen_tcp
 from twistedkv.protocols.sockets.transport import DirectTransport, ProtocolFactory
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.detector import TLSDetector
 from twistedkv.protocols.tls.handshakes import (
-    HANDSHAKE_BYTES,
     MAX_PENDING_HANDSHAKES,
-    PENDING_HANDSHAKES,
     HandshakeLimiter,
 )
 from twistedkv.protocols.tls.layer import OVERDUE_CHECK_S, ServerContext, TLSTransport
@@ -242,7 +239,7 @@ class AcceptedConnection(Protocol):
 
     def _timed_out(self) -> None:
         self._timeout = None
-        if not self._opening and self.transport.has_input():  # The member is late, and not the client.
+        if not self._opening and has_input(self.transport.transport):  # The member is late, and not the client.
             self._timeout = self._port.reactor.callLater(OVERDUE_CHECK_S, self._timed_out)
         else:
             self._disconnect("no data received")
@@ -328,6 +325,12 @@ class AcceptedConnection(Protocol):
         else:
             self.transport.abortConnection()
 
+    def end_endless_calls(self) -> None:
+        """End watches and similar calls as a stop does, but keep the connection open."""
+        if self._grpc is not None:
+            with self._write_batch:
+                self._grpc.end_endless_calls()
+
     def interrupt_calls(self) -> None:
         """End the open gRPC calls with a status that says that the server has stopped."""
         if self._grpc is not None:
@@ -368,7 +371,13 @@ class HTTPPort:
         self.timers = PortTimers(reactor, write_batch)
         self.request_memory = RequestMemory(memory)
         self._state = PortState.LISTENING
-        self.handshakes = self._queue_for_clients(memory) if self.is_for_clients else HandshakeLimiter()
+        self.handshakes = (
+            HandshakeLimiter.for_clients(
+                write_batch.slicer, usable_descriptors(MAX_CONNECTIONS), lambda: len(self._open), memory.hard.size_bytes
+            )
+            if self.is_for_clients
+            else HandshakeLimiter()
+        )
         can_poll = SUPPORTED and IReactorFDSet.providedBy(reactor)
         self._poller = Poller(reactor, write_batch, takes_turns=self.is_for_clients) if can_poll else None
         self._listeners: list[IListeningPort] = []
@@ -377,14 +386,6 @@ class HTTPPort:
         self.stalled_output = StalledOutput(reactor, self._open.values, memory)
         self._stopped: Deferred[None] = Deferred()
         self._deadline: IDelayedCall | None = None
-
-    def _queue_for_clients(self, memory: MemoryLimit) -> HandshakeLimiter:
-        fitting = max(memory.hard.size_bytes // 4 // HANDSHAKE_BYTES, PENDING_HANDSHAKES)
-        return HandshakeLimiter(
-            min(fitting, MAX_PENDING_HANDSHAKES),
-            self.write_batch.slicer,
-            lambda: len(self._open) / usable_descriptors(MAX_CONNECTIONS),
-        )
 
     def listen(
         self, host: str, port: int, context: ServerContext | None, *, plaintext: bool = False, shared: bool = False
@@ -479,6 +480,10 @@ class HTTPPort:
         self._open[detector] = AcceptedConnection(self)
         return detector
 
+    def connections(self) -> list[AcceptedConnection]:
+        """The open connections, from the oldest on."""
+        return list(self._open.values())
+
     def certificates(self) -> set[bytes]:
         """The certificates of the clients that are connected now, in DER."""
         return {tls.certificate for tls in self._open if isinstance(tls, TLSTransport) and tls.certificate}
@@ -493,14 +498,11 @@ class HTTPPort:
         """Whether :meth:`stop` was called."""
         return self._state is not PortState.LISTENING
 
-    def stop(self, timeout_s: float = STOP_TIMEOUT_S, is_gradual: Callable[[], bool] = lambda: False) -> Deferred[None]:
+    def stop(self, timeout_s: float = STOP_TIMEOUT_S) -> Deferred[None]:
         """Stop listening, let open calls end, and close all connections.
 
-        Watches and other calls that never end are told to continue elsewhere.
-        Fires when all are closed. Connections that are still open ``timeout_s`` after that are aborted.
-
-        Args:
-            is_gradual: while this returns true, the clients with such calls leave in steps; see :mod:`.handover`.
+        Watches and other calls that never end are told at once to continue elsewhere.
+        Fires when all are closed. Connections that are still open after ``timeout_s`` are aborted.
         """
         stopped: Deferred[None] = Deferred()
         self._stopped.addCallback(stopped.callback)
@@ -510,39 +512,19 @@ class HTTPPort:
                 watch.stopService()
             closed = gatherResults([maybeDeferred(listener.stopListening) for listener in self._listeners])
             closed.addErrback(lambda failure: _log.failure("cannot stop listening", failure))
-            closed.addCallback(lambda _: self._drain(timeout_s, is_gradual))
+            closed.addCallback(lambda _: self._drain(timeout_s))
         return stopped
 
-    def _drain(self, timeout_s: float, is_gradual: Callable[[], bool]) -> None:
+    def _drain(self, timeout_s: float) -> None:
         self._state = TRANSITIONS[self._state][PortState.DRAINING]
-        are_many = len(self._open) > FEW_CLIENTS and is_gradual()
-        staying = []
+        self._deadline = self.reactor.callLater(timeout_s, self._abort_connections)
         with self.write_batch:
             for transport, connection in list(self._open.items()):
-                if not connection.connected:
-                    transport.abortConnection()  # It is still in its handshake.
-                elif are_many and connection.has_endless_call:
-                    staying.append(connection)
-                else:
+                if connection.connected:
                     connection.go_away()
-        if len(staying) > FEW_CLIENTS:
-            _log.info("handing {count} clients over to the other members", count=len(staying))
-        self._hand_over(staying, self.reactor.seconds(), timeout_s, is_gradual)
+                else:
+                    transport.abortConnection()  # It is still in its handshake.
         self._finish()
-
-    def _hand_over(
-        self, staying: list[AcceptedConnection], began_s: float, timeout_s: float, is_gradual: Callable[[], bool]
-    ) -> None:
-        """Ask the next clients to leave. The timeout begins with the last of them."""
-        staying = [connection for connection in staying if connection.transport in self._open]
-        count = clients_in_step(len(staying), self.reactor.seconds() - began_s) if is_gradual() else len(staying)
-        if rest := staying[count:]:
-            self._deadline = self.reactor.callLater(STEP_S, self._hand_over, rest, began_s, timeout_s, is_gradual)
-        else:
-            self._deadline = self.reactor.callLater(timeout_s, self._abort_connections)
-        with self.write_batch:
-            for connection in staying[:count]:
-                connection.go_away()
 
     def _abort_connections(self) -> None:
         self._deadline = None

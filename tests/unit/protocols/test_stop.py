@@ -28,6 +28,23 @@ class StopTests(MemoryClusterCase):
         for each in responses:
             self.failureResultOf(each, StoppedError)
 
+    def test_a_handover_ends_only_endless_calls_and_lets_them_return(self) -> None:
+        channel = self.channel()
+        locking = self.begin(channel.unary(LOCK, LOCK.request()))
+        (connection,) = self.cluster._ports[1].connections()
+        for _ in range(2):
+            self.assertFalse(connection.has_endless_call)
+            stream = self.run_now(channel.stream(WATCH))
+            stream.send(WATCH.request())
+            response = self.begin(anext(stream))
+            self.assertTrue(connection.has_endless_call)
+            connection.end_endless_calls()
+            self.cluster.pump()
+            self.failureResultOf(response, StoppedError)
+        self.assertNoResult(locking)
+        locking.cancel()
+        self.failureResultOf(locking)
+
     def test_other_calls_may_finish_until_the_timeout(self) -> None:
         """Calls other than streams may finish, and are told that the server has stopped when the time is over."""
         locking = self.begin(self.channel().unary(LOCK, LOCK.request()))

@@ -38,8 +38,8 @@ class HTTPService(ListeningService):
     ) -> None:
         site: Factory[Any] = CatalogSite(catalog, reactor, consul)
         if tls is not None:
-            handshakes = HandshakeLimiter(
-                max_connections, Slicer(reactor), lambda: len(self._factory.protocols) / max_connections
+            handshakes = HandshakeLimiter.for_clients(
+                Slicer(reactor), max_connections, lambda: len(self._factory.protocols)
             )
             self.name, site = "HTTPS", _with_tls(site, tls, reactor, handshakes)
         super().__init__(reactor, address, max_connections, site)

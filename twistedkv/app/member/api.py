@@ -24,6 +24,7 @@ from twistedkv.api.v2.stats import V2Stats
 from twistedkv.app.member.ports import ClientPorts, log_failure
 from twistedkv.app.pki.files.options import tls_for_other_members
 from twistedkv.app.platform import Platform
+from twistedkv.protocols.handover import hand_over_clients
 from twistedkv.protocols.rpc import CallObserver, ServerMethod
 from twistedkv.quotas.builder import MemberQuotas
 from twistedkv.server.auth.passwords import PasswordHasher, low_priority_threads
@@ -127,11 +128,18 @@ class ClientPortsService(Service):
                 _log.info("serving {what} on {url}", what=what, url=str(url))
 
     def stopService(self) -> Deferred[Any]:
-        """Close the ports. The Deferred fires when the clients have left, or their calls were aborted."""
+        """Hand the clients over, and close the ports. The Deferred fires when all calls have ended or were aborted."""
         super().stopService()
+        handover = Deferred.fromCoroutine(
+            hand_over_clients(self.ports.connections(), self._reactor, self._can_hand_over)
+        )
+        handover.addErrback(lambda failure: _log.failure("cannot hand the clients over", failure))
+        return handover.addCallback(self._close_ports)
+
+    def _close_ports(self, _: object) -> Deferred[None]:
         self._rest.end_polls()
         self._stop_jobs()
-        return self.ports.stop(self._can_hand_over).addCallback(self._drained)
+        return self.ports.stop().addCallback(self._drained)
 
     def _can_hand_over(self) -> bool:
         """Whether the clients can continue at another member, and are served here until then."""

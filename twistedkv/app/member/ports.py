@@ -28,7 +28,7 @@ from twistedkv.protocols.http import Site
 from twistedkv.protocols.http2.keepalive import KeepaliveSettings
 from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.httpserver import HTTP1Connection, HTTP1Server
-from twistedkv.protocols.port import HTTPPort
+from twistedkv.protocols.port import AcceptedConnection, HTTPPort
 from twistedkv.protocols.rpc import CallObserver, CallPeer, MethodTable
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.issued import INVITATION_NAME
@@ -167,6 +167,10 @@ class ClientPorts(Collector):
             raise ConnectionRefusedError
         return port.build(None, CallPeer(host, number, common_name=None, secure=False, user=user))
 
+    def connections(self) -> list[AcceptedConnection]:
+        """The open connections of all ports."""
+        return [connection for port in self._ports.values() for connection in port.connections()]
+
     def certificates(self) -> set[bytes]:
         """The certificates of the clients that are connected now, in DER."""
         return set().union(*(port.certificates() for port in self._ports.values()))
@@ -183,9 +187,9 @@ class ClientPorts(Collector):
         text = "TLS handshakes of clients that this member has refused or aborted."
         yield single("twistedkv_tls_handshake_failures_total", "counter", text, sum(each.failures for each in limiters))
 
-    def stop(self, is_gradual: Callable[[], bool] = lambda: False) -> Deferred[Any]:
+    def stop(self) -> Deferred[Any]:
         """Close the ports; see :meth:`HTTPPort.stop`. May be called twice."""
-        return gatherResults([*self._failed, *(port.stop(is_gradual=is_gradual) for port in self._ports.values())])
+        return gatherResults([*self._failed, *(port.stop() for port in self._ports.values())])
 
     def _gateway(self, methods: MethodTable, observer: CallObserver) -> JSONGateway:
         slicer = Slicer(self._reactor, contention=self._write_batch.slicer.contention)

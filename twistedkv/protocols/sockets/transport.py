@@ -10,7 +10,6 @@ For Twisted's TCP transport this object is a protocol. For the protocol ``inner`
 
 from __future__ import annotations
 
-import select
 from collections.abc import Callable, Iterable
 from enum import IntEnum
 from socket import socket
@@ -239,22 +238,6 @@ class DirectTransport(Protocol):
     def _stop_reading(self) -> None:
         if self._poller is not None:
             self._poller.remove(self._descriptor)
-
-    def has_input(self) -> bool:
-        """Whether data, or the end of the stream, waits in the socket."""
-        return self._has_event("POLLIN")
-
-    def has_peer_closed(self) -> bool:
-        """Whether the peer has closed its side, even if its last data is still unread."""
-        return self._has_event("POLLRDHUP")  # Only Linux has this event. Other systems report at least a reset.
-
-    def _has_event(self, name: str) -> bool:
-        used = getattr(self.transport, "socket", None)
-        if not isinstance(used, socket) or not hasattr(select, "poll"):
-            return False
-        poll = select.poll()
-        poll.register(used, getattr(select, name, 0))
-        return bool(poll.poll(0))
 
     # Called by the poller.
 

@@ -13,6 +13,8 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
+from twistedkv.protocols.sockets.descriptors import has_input
+
 TLS_HANDSHAKE: Final = 22  # The ContentType of RFC 8446 §5.1. HTTP/1.1 and HTTP/2 start with a letter instead.
 
 
@@ -58,7 +60,8 @@ class TLSDetector(TimeoutMixin, Protocol):
         self.transport.abortConnection()
 
     def timeoutConnection(self) -> None:
-        self.abortConnection()
+        if not has_input(self.transport):  # Otherwise the member is late, and reads the connection in its next turn.
+            self.abortConnection()
 
     def callLater(self, period: float, func: Callable[[], None]) -> IDelayedCall:
         return self._clock.callLater(period, func)

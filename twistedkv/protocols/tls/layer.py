@@ -28,6 +28,7 @@ from twisted.internet.protocol import connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from twistedkv.protocols.sockets.descriptors import has_input, has_peer_closed
 from twistedkv.protocols.sockets.poller import Poller
 from twistedkv.protocols.sockets.transport import CLOSING, OPEN, TRANSITIONS, WRITABLE, DirectTransport, ProtocolFactory
 from twistedkv.protocols.tls.certificates import (
@@ -267,15 +268,15 @@ class TLSTransport(DirectTransport):
 
     def continue_handshake(self) -> None:
         """Process what the other side has sent, unless a client has gone before it got an answer."""
-        tls = self._tls
-        if tls is None or self._state > OPEN:
-            return
-        if tls.server_side and not self._has_answered and self.has_peer_closed():
+        if self._tls is not None and self._state <= OPEN:
+            self._guard(self._server_handshake if self._tls.server_side else self._handshake, self._tls)
+
+    def _server_handshake(self, tls: ssl.SSLObject) -> None:
+        if not self._has_answered and has_peer_closed(self.transport):
             self.abort_handshake("the client has closed the connection")
-            return
-        if tls.server_side:
+        else:
             self.resumeProducing()
-        self._guard(self._handshake, tls)
+            self._handshake(tls)
 
     def abort_handshake(self, reason: str) -> None:
         """Log the reason, and close the connection."""
@@ -320,7 +321,8 @@ class TLSTransport(DirectTransport):
             self.dataReceived(b"")  # Read the data that came with the end of the handshake.
 
     def _too_slow(self) -> None:
-        if self._tls is not None and self._tls.server_side and (self in self._limiter.queued or self.has_input()):
+        is_our_turn = self in self._limiter.queued or has_input(self.transport)
+        if is_our_turn and self._limiter.may_take_longer(self):
             self._handshake_timer = self._clock.callLater(OVERDUE_CHECK_S, self._too_slow)
         else:
             self._handshake_timer = None
@@ -351,7 +353,7 @@ class TLSTransport(DirectTransport):
         self._incoming.write(data)
         if self._handshake_timer is None:
             return self._decrypted()
-        self._limiter.received(self)
+        self._limiter.received(self, len(data))
         if self in self._limiter.queued:
             self.pauseProducing()
         return b""

@@ -4,6 +4,7 @@ import contextlib
 import socket
 import ssl
 import sys
+from types import SimpleNamespace
 
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
@@ -45,12 +46,12 @@ class HandshakeOrderTests(SynchronousTestCase):
     def begin(self, *names):
         connected = self.connect(*names)
         for each in connected:
-            self.limiter.received(each)
+            self.limiter.received(each, 500)
         return connected
 
     def test_begun_handshakes_go_first_and_closed_ones_are_skipped(self):
         first, _, closed, _ = self.begin("a1", "a2", "a3", "a4")
-        self.limiter.received(first)
+        self.limiter.received(first, 500)
         self.limiter.leave(closed)
         self.assertEqual(len(self.limiter.queued), 3)
         self.clock.pump([1] * 6)
@@ -65,7 +66,7 @@ class HandshakeOrderTests(SynchronousTestCase):
     def test_each_turn_has_a_budget(self):
         """A step takes a second, and other work may take five."""
         slicer = Slicer(self.clock, budget_s=5, pause_s=1, timer=lambda: len(self.steps))
-        self.limiter = HandshakeLimiter(100, slicer)
+        self.limiter = HandshakeLimiter.for_clients(slicer, 1024, int)
         self.begin(*"abcdefgh")
         for count in (2, 4, 6):
             self.assertEqual(len(self.steps), count)
@@ -74,7 +75,7 @@ class HandshakeOrderTests(SynchronousTestCase):
 
     def test_at_the_limit_the_longest_silence_ends(self):
         oldest, *_ = self.connect("a1", "a2", "a3", "a4", "a5", "a6")
-        self.limiter.received(oldest)
+        self.limiter.received(oldest, 500)
         self.connect("a7", "a8")
         self.assertEqual((self.aborted, len(self.limiter)), (["a2", "a3"], 6))
 
@@ -84,9 +85,20 @@ class HandshakeOrderTests(SynchronousTestCase):
         self.assertEqual((self.aborted, len(self.limiter)), (["a7"], 6))
 
     def test_silent_connections_leave_descriptors_for_others(self):
-        self.limiter = HandshakeLimiter(5000, descriptors_used=lambda: len(self.limiter) / 2000)
-        self.connect(*"a" * 2000)
-        self.assertEqual(len(self.limiter), 1750)
+        for connected, silent in ((0, 2000), (5500, 1500), (6500, 1024)):
+            self.limiter = HandshakeLimiter.for_clients(
+                Slicer(self.clock), 8000, lambda n=connected: n + len(self.limiter)
+            )
+            self.connect(*"a" * 3000)
+            self.assertEqual(len(self.limiter), silent)
+
+    def test_handshakes_that_may_need_much_memory_have_a_lower_limit(self):
+        self.limiter.max_begun = 2
+        self.begin("a1", "a2", "a3", "a4")
+        self.clock.pump([1, 1])
+        self.assertEqual(self.aborted, ["a1"])
+        self.limiter.received(*self.connect("a5"), 60_000)
+        self.assertEqual(self.aborted, ["a1", "a2"])
 
     def test_the_log_has_a_few_lines_for_each_reason(self):
         may_log = self.limiter.may_log
@@ -167,12 +179,14 @@ class QueuedHandshakeTests(PortCase):
         self.assertEqual(self.http1[0].received, b"request")
 
     def test_single_bytes_do_not_extend_the_timeout(self):
-        server = SteppedClient(self, self.port).server
-        for byte in b"\x16\x03\x01\x02\x00":
-            self.assertTrue(server.connected)
-            server.protocol.dataReceived(bytes([byte]))
+        """This holds even if the next byte is always waiting."""
+        client = SteppedClient(self, self.port)
+        self.give_socket(client).send(b"x")
+        for byte in b"\x16\x03\x01\x02".ljust(handshakes.MAX_STEPS, b"\0"):
+            self.assertTrue(client.server.connected)
+            client.server.protocol.dataReceived(bytes([byte]))
             self.reactor.pump([1, 1])
-        self.assertFalse(server.connected)
+        self.assertFalse(client.server.connected)
 
     def test_a_client_that_has_gone_gets_no_signature(self):
         """But one that closes its side after its request is served."""
@@ -184,6 +198,14 @@ class QueuedHandshakeTests(PortCase):
             self.give_socket(client).shutdown(socket.SHUT_WR)
         self.reactor.pump([1, 1])
         self.assertEqual((self.http1[0].received, gone.server.wire, gone.server.connected), (b"request", b"", False))
+
+    def test_a_port_that_also_has_plaintext_waits_for_unread_data(self):
+        self.port.listen("127.0.0.1", 1, self.server_tls, plaintext=True)
+        client = SimpleNamespace(server=FakeSocket(self.reactor, self.reactor.tcpServers[0][1].buildProtocol(None)))
+        client.server.connect()
+        self.give_socket(client).send(b"x")
+        self.reactor.advance(60)
+        self.assertTrue(client.server.connected)
 
     def test_a_stop_empties_the_queue(self):
         self.begin(), self.begin()
