@@ -38,8 +38,9 @@ from twistedkv.protocols.httpserver import HTTP1Connection
 from twistedkv.protocols.memory import UNCOUNTED_BYTES, RequestMemory, StalledOutput
 from twistedkv.protocols.porttimers import PortTimers
 from twistedkv.protocols.rpc import CallPeer
-from twistedkv.protocols.sockets.descriptors import has_input, usable_descriptors
+from twistedkv.protocols.sockets.descriptors import usable_descriptors
 from twistedkv.protocols.sockets.poller import SUPPORTED, Poller
+from twistedkv.protocols.sockets.readiness import has_input
 from twistedkv.protocols.sockets.sharedport import listen_tcp
 from twistedkv.protocols.sockets.transport import DirectTransport, ProtocolFactory
 from twistedkv.protocols.sockets.writebatch import WriteBatch

@@ -13,7 +13,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
-from twistedkv.protocols.sockets.descriptors import has_input
+from twistedkv.protocols.sockets.readiness import has_input
 
 TLS_HANDSHAKE: Final = 22  # The ContentType of RFC 8446 §5.1. HTTP/1.1 and HTTP/2 start with a letter instead.
 

@@ -28,8 +28,8 @@ from twisted.internet.protocol import connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.protocols.sockets.descriptors import has_input, has_peer_closed
 from twistedkv.protocols.sockets.poller import Poller
+from twistedkv.protocols.sockets.readiness import has_input, has_peer_closed
 from twistedkv.protocols.sockets.transport import CLOSING, OPEN, TRANSITIONS, WRITABLE, DirectTransport, ProtocolFactory
 from twistedkv.protocols.tls.certificates import (
     CertificateRules,
