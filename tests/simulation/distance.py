@@ -91,6 +91,12 @@ class DistantWorld(World):
         return Channel([endpoint], self.clock, timeout_s=TIMEOUT_S)
 
 
+def firewall(world, one, others):
+    for other in others:
+        world.network.cut(one.member_id, other.member_id)
+        world.network.cut(other.member_id, one.member_id)
+
+
 class DistantCase(SeedsCase):
     def play(self, scenario, **changes):
         with scratch() as directory:

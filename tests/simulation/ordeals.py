@@ -15,11 +15,13 @@ from tests.simulation.checks.truth import Violation
 from tests.simulation.cluster import ELECTION_S
 from tests.simulation.faults import CLOCK_JUMPS_S
 from tests.simulation.machines.machine import Machine
+from tests.simulation.slowness import SLOWNESS
 from twistedkv.errors import KVError, OldAuthRevisionError
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, PUT
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest
 
 LASTS_S = 14.0
+SLOWNESS_LASTS_S = 50.0  # This is long enough for two moves of leadership.
 GAP_S = 12 * ELECTION_S  # The longest time in which the prober may get nothing done.
 TTL_S = 2
 _NETWORK_DISK_S = 0.005  # A log on a disk that is this slow is written by its own thread.
@@ -66,7 +68,7 @@ class Ordeal(Actor):
     def __init__(self, world: Any, name: str) -> None:
         super().__init__(world, pause_s=0)
         self._name = name
-        self._kind = KINDS[name]
+        self._kind = KINDS.get(name) or Kind(SLOWNESS[name])
         self._healthy: list[Machine] = list(world.machines.values())
         self._leases: dict[int, float] = {}  # by ID: when each was last renewed
 
@@ -83,13 +85,24 @@ class Ordeal(Actor):
         await self._probe_until(lambda: all(machine.serves for machine in self._healthy))
         elections = world.checks.elections
         self._strike()
-        end_s = clock.seconds() + LASTS_S
+        end_s = clock.seconds() + (SLOWNESS_LASTS_S if self._name in SLOWNESS else LASTS_S)
         await self._probe_until(lambda: clock.seconds() > end_s)
         # One election may be the consequence of an earlier one, but there must be no back and forth.
         if world.checks.elections - elections > (0 if self._kind.is_harmless else 3):
             raise Violation(f"{world.checks.elections - elections} elections while this lasted: {self._name}")
+        if self._name in SLOWNESS:
+            self._check_moves()
         for machine in world.machines.values():
             clock.callLater(self.random.random() * 3, machine.repair)
+
+    def _check_moves(self) -> None:
+        """Leadership has left the slow members in at most one move, and has never left a healthy member."""
+        machines = self.world.machines.values()
+        moves = {machine: machine.member.metrics.slow_leader_transfers for machine in machines}
+        if sum(moves.values()) > 1 or any(moves[machine] for machine in self._healthy):
+            raise Violation(f"needless moves while this lasted: {self._name}: {list(moves.values())}")
+        if self.world.plan.has_extensions and not any(machine.leads for machine in self._healthy):
+            raise Violation(f"no healthy member leads: {self._name}")
 
     def _strike(self) -> None:
         machines = list(self.world.machines.values())

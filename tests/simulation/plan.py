@@ -8,6 +8,7 @@ from random import Random
 from tests.simulation import ordeals
 from tests.simulation.faults import KINDS
 from tests.simulation.machines.network import PERFECT, Quality
+from tests.simulation.slowness import SLOWNESS
 
 ALL_FEATURES = {
     "sqlite": True,
@@ -54,7 +55,7 @@ class SimulationPlan:
     owners: int
     v2_clients: int
     replicas: int  # the first members that are added are replicas
-    ordeal: str  # a key of tests.simulation.ordeals.KINDS; empty for none
+    ordeal: str  # a key of tests.simulation.ordeals.KINDS or of SLOWNESS; empty for none
     sqlite: bool  # the real database, with checksums; otherwise one in memory
     encryption: bool  # with changes of the key
     backups: bool
@@ -121,4 +122,5 @@ class SimulationPlan:
             hosts=later.choice([1, 4]),
             has_extensions=later.random() < 0.75,
             has_firewalls=later.random() < 0.5,
+            ordeal=plan.ordeal or (later.choice(list(SLOWNESS)) if later.random() < 0.15 else ""),
         )

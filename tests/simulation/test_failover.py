@@ -6,7 +6,7 @@ from twisted.internet.defer import ensureDeferred
 
 from tests.simulation.actors.http.connection import HTTPConnection
 from tests.simulation.cluster import ELECTION_S
-from tests.simulation.distance import ROUND_TRIP_S, TIMEOUT_S, DistantCase
+from tests.simulation.distance import ROUND_TRIP_S, TIMEOUT_S, DistantCase, firewall
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
@@ -71,12 +71,6 @@ class FailoverTests(DistantCase):
             self.assertEqual(member.state.applier.store.revision, 1)
 
         self.play(scenario)
-
-
-def firewall(world, one, others):
-    for other in others:
-        world.network.cut(one.member_id, other.member_id)
-        world.network.cut(other.member_id, one.member_id)
 
 
 class RefusalTests(DistantCase):

@@ -139,6 +139,11 @@ class World:
             self.clock.callLater(self.random.random() * 0.01, machine.kill, power_cut=True)
             self.clock.callLater(0.01 + self.random.random() * 0.1, machine.start)
 
+    def added_delay_s(self, member_id: int, random: Random) -> float:
+        """By how much a member's machine delays the next message."""
+        machine = self.machines.get(member_id)
+        return 0.0 if machine is None else machine.condition.network_delay_s(random)
+
     def damaged_snapshot_taken(self, target: int) -> None:
         """A member has accepted a snapshot that the network has damaged."""
         self.violate(Violation(f"{target:x} has taken a snapshot that was damaged on its way"))

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from random import Random, SystemRandom
 from threading import Event
-from time import monotonic
+from time import monotonic, process_time
 from time import time as wall_time  # noqa: TID251 - all parts of a member get the wall clock from here
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -79,6 +79,10 @@ class Platform:
     def wall_s(self) -> float:
         """The time of day in seconds since 1970. It can be wrong by years, and can jump in both directions."""
         return wall_time()
+
+    def cpu_s(self) -> float:
+        """The CPU time that this process has used."""
+        return process_time()
 
     # --- threads -------------------------------------------------------------------------------------
 

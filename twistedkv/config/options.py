@@ -319,6 +319,12 @@ class Config:
         "leader.",
         default="true",
     )
+    auto_leader_transfer: bool = _clustering(
+        types.BOOL,
+        "While this member is the leader, transfer leadership to a voter that reaches more voters, or reaches a "
+        "majority several times faster.",
+        default="true",
+    )
     initial_corrupt_check: bool = _clustering(
         types.BOOL,
         "Compare this member's data with its peers' before serving clients.",

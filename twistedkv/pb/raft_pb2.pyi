@@ -43,6 +43,7 @@ class MessageType(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     MsgLeaseQueries: _ClassVar[MessageType]
     MsgLeaseAnswers: _ClassVar[MessageType]
     MsgBoundProp: _ClassVar[MessageType]
+    MsgVoterReport: _ClassVar[MessageType]
 
 class ConfChangeTransition(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -86,6 +87,7 @@ MsgForgetLeader: MessageType
 MsgLeaseQueries: MessageType
 MsgLeaseAnswers: MessageType
 MsgBoundProp: MessageType
+MsgVoterReport: MessageType
 ConfChangeTransitionAuto: ConfChangeTransition
 ConfChangeTransitionJointImplicit: ConfChangeTransition
 ConfChangeTransitionJointExplicit: ConfChangeTransition

@@ -79,6 +79,7 @@ class MessageType(IntEnum):
     LEASE_ANSWERS = 1001
     # A PROPOSE that only the leader of its term accepts, and that is never passed on. etcd does not have it either.
     BOUND_PROPOSE = 1002
+    VOTER_REPORT = 1003  # Like the messages for leases, this one is only ours, and is not for the node.
 
 
 # Requests forwarded to the leader, which are valid in any term (etcd raft.go, send).

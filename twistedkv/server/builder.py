@@ -19,7 +19,7 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import NOSPACE, AlarmRequest
 from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.log import RaftLog
-from twistedkv.raft.messages import Entry, Snapshot
+from twistedkv.raft.messages import Entry, MessageType, Snapshot
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.auth.tokens import TokenProvider
 from twistedkv.server.core.applyqueue import ApplyQueue
@@ -37,6 +37,7 @@ from twistedkv.server.core.replication import Replicator
 from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.core.writequeues import WriteQueues
 from twistedkv.server.ids import RequestIds, owner_records
+from twistedkv.server.leadership.monitor import LeaderMonitor
 from twistedkv.server.lease.builder import build_leases
 from twistedkv.server.member import Member
 from twistedkv.server.parts import ClusterParts, HostEnvironment, MemberWAL, RequestParts
@@ -198,7 +199,13 @@ def build_member(
     )
     # Renews leases and reports their TTL, on the leader or by forwarding to it.
     leases = build_leases(host, lifecycle, wal.node, cluster, requests, events, apply_queue)
+    # Measures the round trips between the voters, and transfers leadership if this member is a slow leader.
+    leadership = LeaderMonitor(host, lifecycle, state, wal, cluster)
+    cluster.replication.route(MessageType.VOTER_REPORT, leadership.exchange.received)
+    stop_observing = events.observe_leader(leadership.leader_changed)
     lifecycle.at_end += [
+        stop_observing,
+        leadership.exchange.stop,
         requests.proposer.write_queues.stop,
         events.stop,
         raft_driver.stop,
@@ -214,7 +221,7 @@ def build_member(
         requests.read_memory.stop,
     ]
     lifecycle.at_halt.append(state.database.abandon)
-    return Member(host, lifecycle, state, wal, cluster, requests, events, raft_driver, installer, leases)
+    return Member(host, lifecycle, state, wal, cluster, requests, events, raft_driver, installer, leases, leadership)
 
 
 def _build_state(

@@ -18,6 +18,7 @@ from twistedkv.server.core.events import MemberEvents
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.raftdriver import RaftDriver
+from twistedkv.server.leadership.monitor import LeaderMonitor
 from twistedkv.server.lease.builder import LeaseParts
 from twistedkv.server.parts import ClusterParts, HostEnvironment, MemberWAL, RequestParts
 from twistedkv.server.persistence.database import MemberState
@@ -37,6 +38,7 @@ class Member:
     raft_driver: RaftDriver
     installer: SnapshotInstaller
     leases: LeaseParts
+    leadership: LeaderMonitor
 
     def __post_init__(self) -> None:
         self.config = self.host.config

@@ -42,6 +42,7 @@ OWN = {  # The metrics that only twistedkv has, on a member without TLS and peer
     "twistedkv_tls_handshakes_queued",
     "twistedkv_tls_handshake_failures_total",
     "twistedkv_reactor_turn_duration_seconds",
+    "twistedkv_slow_leader_transfers_total",
     "twistedkv_storage_accepts_changes",
     "twistedkv_storage_info",
     "twistedkv_storage_several_primaries",

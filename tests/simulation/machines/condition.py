@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from random import Random
 
 QUICK_S = 0.0002  # The usual duration of a sync, a transaction, or a request to the bucket.
 
@@ -26,6 +28,8 @@ class Condition:
     database: Device = field(default_factory=Device)
     bucket: Device = field(default_factory=Device)
     clock_offset_s: float = 0.0  # by how much the time of day is wrong
+    network_delay_s: Callable[[Random], float] = lambda _: 0.0  # added to each message to or from another member
+    cpu_share: float = 0.0  # of one CPU, which the member uses
 
     def device_of(self, thread: str) -> Device:
         """The device that the member's thread of this name waits for."""

@@ -13,6 +13,7 @@ from typing import Any, Protocol
 
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.error import ConnectionLost
+from twisted.python.monkey import MonkeyPatcher
 
 from tests.simulation.machines.clock import ProcessTime, SimulatedClock
 from tests.simulation.machines.deliveries import NOTICE_S, Delivery, Question, Site
@@ -50,6 +51,9 @@ class Observer(Protocol):
     def sent(self, message: Message) -> None:
         """A member has sent a message."""
 
+    def added_delay_s(self, member_id: int, random: Random) -> float:
+        """By how much a member's machine delays the next message."""
+
     def damaged_snapshot_taken(self, target: int) -> None:
         """A member has accepted a damaged snapshot."""
 
@@ -75,6 +79,8 @@ class SimulatedNetwork:
         self.damaged_snapshot_taken = observer.damaged_snapshot_taken
         self.quality = PERFECT
         self.has_extensions = has_extensions
+        self.without_reports: set[int] = set()  # members that lack only this extension
+        self._report_random = Random(0)
         self._has_firewalls = has_firewalls
         self._ports: dict[int, SimulatedTransport] = {}  # of running processes
         self._cut: dict[tuple[int, int], float] = {}  # interrupted directions, and since when
@@ -185,6 +191,13 @@ class SimulatedNetwork:
             self._arrive(source.me, port, batch)
         return True
 
+    def carry_report(self, source: SimulatedTransport, target: int, report: bytes) -> None:
+        """Send a voter's report, with dice of its own, so that the runs that tests name do not depend on reports."""
+        port, random = self._ports.get(target), self._report_random
+        if port is not None and not self.is_cut(source.me, target) and random.random() >= self.quality.lost:
+            with MonkeyPatcher((self, "random", random), (self, "_free_s", dict(self._free_s))):
+                self._arrive(source.me, port, [report])
+
     def maybe_repeat_late(self, source: int, target: int, message: bytes) -> None:
         """If the network repeats messages at all, often deliver a copy of this one after many later ones."""
         port = self._ports.get(target)
@@ -205,8 +218,9 @@ class SimulatedNetwork:
         return True
 
     def _arrive(self, source: int, port: SimulatedTransport, batch: list[bytes]) -> None:
-        arrives_s = self.clock.seconds() + self.delay_s()
         way = (source, port.me)
+        added_s = max(self.observer.added_delay_s(member, self.random) for member in way)
+        arrives_s = self.clock.seconds() + self.delay_s() + added_s
         if not (self.quality.reordered and self.random.random() < self.quality.reordered):
             arrives_s = self._free_s[way] = max(arrives_s, self._free_s.get(way, 0.0))
         port.time.from_outside(arrives_s - self.clock.seconds(), port.arrived, batch)
@@ -300,6 +314,7 @@ class SimulatedTransport:
             batches_leases=extended,
             has_fast_reads=extended,
             has_bound_proposals=extended,
+            has_voter_reports=extended and member_id not in self._network.without_reports,
             election_timeout_ms=self._election_timeout_ms if extended else 0,
         )
 
@@ -314,6 +329,9 @@ class SimulatedTransport:
             if not (message.to in self._peers or message.to in self._remotes or self._accepts_any_member):
                 continue
             encoded = encode_message(message, self._entries)
+            if message.type is MessageType.VOTER_REPORT:
+                self._network.carry_report(self, message.to, encoded)
+                continue
             if message.type in PROPOSALS:
                 if self._network.maybe_delay(self.me, message.to, encoded):
                     continue

@@ -70,6 +70,9 @@ class SimulatedPlatform(Platform):
     def wall_s(self) -> float:
         return self._machine.wall_s()
 
+    def cpu_s(self) -> float:
+        return self._machine.condition.cpu_share * self.monotonic_s()
+
     def new_worker(self, name: str) -> Any:
         worker = SimulatedWorker(self.reactor, self._world.random, lambda: self._machine.condition.device_of(name))
         self._workers.append(worker)

@@ -25,7 +25,7 @@ ORDER = {
     "twistedkv.client": "methods greenlets transport awaitable asyncioreactor loopthread config kv "
     "concurrency discovery",
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
-    "etcdfiles snapshot core parts backup peersite lease member builder membership diagnosis tasks",
+    "etcdfiles snapshot core parts backup peersite lease leadership member builder membership diagnosis tasks",
     "twistedkv.app": "hints tree freeports data+platform+pki+repair+restore member service process",
     "twistedkv.cli": "options command failures output terminal arguments files signals memberoptions manual "
     "session+connections+completion+keyspace+kv+services+quotas+v2+diagnosis+admin membership curl",

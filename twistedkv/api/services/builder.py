@@ -175,6 +175,7 @@ def _maintenance(member: Member, headers: ResponseHeaders) -> MaintenanceService
         headers=headers,
         metrics=member.metrics,
         node=member.wal.node,
+        on_leader_chosen=member.leadership.operator_chose,
         proposer=requests.proposer,
         quota=requests.quota,
         reads=requests.reads,

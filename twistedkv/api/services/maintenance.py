@@ -80,6 +80,7 @@ class MaintenanceService:
     headers: ResponseHeaders
     metrics: Metrics
     node: RaftNode
+    on_leader_chosen: Callable[[int], None]  # Keeps automatic transfers from undoing an operator's choice.
     proposer: Proposer
     quota: DatabaseQuota
     reads: ReadIndexQueue
@@ -266,6 +267,7 @@ class MaintenanceService:
         target = self.applier.membership.members.get(pb.MoveLeaderRequest.FromString(call.message).targetID)
         if target is None or target.is_learner:
             raise BadLeaderTransfereeError
+        self.on_leader_chosen(target.id)
         if target.id != self.node.config.id:
             moved = self.transfer(target.id)
             call.on_cancel = moved.cancel

@@ -301,7 +301,7 @@ class _Assembly:
         )
         tree.add("client-ports", clients)
         # This service stops before the ports, so that clients are served during a leadership transfer.
-        tree.add("leadership", LeadershipService(member))
+        tree.add("leadership", LeadershipService(member, platform.cpu_s, self._ports.queued_handshakes))
         self._add_data_task("backup", backup)
         await tree.start_children()
         # The storage is recorded last, so that a first start that fails does not record it. Clients can already

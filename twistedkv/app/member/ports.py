@@ -179,11 +179,15 @@ class ClientPorts(Collector):
         """The certificates of the connected clients that are Go programs."""
         return set().union(*(port.go_certificates() for port in self._ports.values()))
 
+    def queued_handshakes(self) -> int:
+        """The number of TLS handshakes that wait for this member."""
+        return sum(len(port.handshakes.queued) for port in self._ports.values())
+
     def collect(self) -> Iterator[Metric]:
         """The metrics of the TLS handshakes."""
         limiters = [port.handshakes for port in self._ports.values()]
         text = "TLS handshakes of clients that wait for this member."
-        yield single("twistedkv_tls_handshakes_queued", "gauge", text, sum(len(each.queued) for each in limiters))
+        yield single("twistedkv_tls_handshakes_queued", "gauge", text, self.queued_handshakes())
         text = "TLS handshakes of clients that this member has refused or aborted."
         yield single("twistedkv_tls_handshake_failures_total", "counter", text, sum(each.failures for each in limiters))
 

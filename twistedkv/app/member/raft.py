@@ -86,16 +86,29 @@ class RaftService(Service):
 
 
 class LeadershipService(Service):
-    """Makes another member the leader before this member stops, so that the cluster need not wait for an election."""
+    """Makes another member the leader if this one is slow, and before it stops, so that no election is needed.
 
-    def __init__(self, member: Member) -> None:
+    Args:
+        cpu_s: returns the CPU time of this process.
+    """
+
+    def __init__(self, member: Member, cpu_s: Callable[[], float], queued_handshakes: Callable[[], int]) -> None:
         self._member = member
+        self._cpu_s = cpu_s
+        self._queued_handshakes = queued_handshakes
+
+    def startService(self) -> None:
+        """Start comparing this member with the other voters, which may then choose it as their successor."""
+        super().startService()
+        if not self._member.stopped:
+            self._member.leadership.start(self._cpu_s, self._queued_handshakes)
 
     def stopService(self) -> Deferred[None] | None:
         """Transfer leadership if this member has it, and wait for the new leader for up to one election timeout."""
         super().stopService()
         if self._member.stopped:
             return None
+        self._member.leadership.exchange.stop()
         config = self._member.config
         heartbeat_s, election_s = config.heartbeat_interval_ms / 1000, config.election_timeout_ms / 1000
         return Deferred.fromCoroutine(hand_over(self._member, election_s, _LINGER_HEARTBEATS * heartbeat_s))

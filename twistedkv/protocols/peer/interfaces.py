@@ -28,6 +28,7 @@ class PeerVersion(NamedTuple):
     # Its election timeout, if it says that its leases are safe when an election precedes that timeout; otherwise 0.
     election_timeout_ms: int = 0
     has_separate_proposals: bool = False  # Whether it says that it accepts proposals on the append stream.
+    has_voter_reports: bool = False  # Whether it says that it sends and accepts messages of the type VOTER_REPORT.
 
 
 class PeerReply(NamedTuple):

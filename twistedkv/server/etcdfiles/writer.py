@@ -148,6 +148,7 @@ class StateCopy:
 
     def discard(self, database: MemberDatabase) -> None:
         """Call :meth:`close` on the storage thread, after a step that may be running. Does not block."""
+        database.open_copies.discard(self)
         database.run(lambda _: self.close()).addErrback(lambda _: self.close())  # The thread may have stopped.
 
     def _copy(self, backend: Backend, buckets: dict[str, dict[bytes, bytes]], own: dict[bytes, bytes]) -> Steps[None]:
@@ -230,6 +231,7 @@ async def copy_state(
     except BaseException:
         copy.close()  # The storage thread has not used it yet.
         raise
+    state.database.open_copies.add(copy)
     try:
         await state.database.run_after_flush(copy.begin, int(state.wall_s() * 1e9))
         while wanted():

@@ -59,8 +59,8 @@ async def hand_over(member: Member, limit_s: float, linger_s: float = 0.0) -> No
     if not connected_s:
         _log.warn("cannot transfer leadership: no other voter is connected and working")
         return
-    # The target is the voter with the oldest unbroken connection.
-    target = min(sorted(connected_s), key=connected_s.__getitem__)
+    # Among equally good voters, the target is the one with the oldest unbroken connection, as in etcd.
+    target = member.leadership.successor_among(sorted(sorted(connected_s), key=connected_s.__getitem__))
     _log.info("transferring leadership to {target:x}", target=target)
     try:
         await transfer(member, target, limit_s)

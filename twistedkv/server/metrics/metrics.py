@@ -85,6 +85,10 @@ _KIND_NAMES: Final = {
 
 _COUNTED: Final = {  # The name and help text of each counter, by attribute.
     "leader_changes": ("etcd_server_leader_changes_seen_total", "Leader changes seen by this member."),
+    "slow_leader_transfers": (
+        "twistedkv_slow_leader_transfers_total",
+        "Automatic transfers of leadership from this member to a faster or better connected one.",
+    ),
     "proposals_failed": ("etcd_server_proposals_failed_total", "Failed proposals."),
     "slow_applies": ("etcd_server_slow_apply_total", "Batches of entries that were slow to apply."),
     "heartbeat_failures": ("etcd_server_heartbeat_send_failures_total", "Heartbeats that were sent too late."),
@@ -240,6 +244,7 @@ class Metrics:
         extensive: bool = False,
     ) -> None:
         self.leader_changes = 0
+        self.slow_leader_transfers = 0
         self.proposals_failed = 0
         self.slow_applies = 0
         self.heartbeat_failures = 0

@@ -88,6 +88,7 @@ class MemberDatabase:
         # META_LAST_VALUE may be left from a run without encryption.
         self._must_drop_last_value = self.keyring is not None
         self.open_reads = 0  # The number of database reads that are queued or running.
+        self.open_copies: set[object] = set()  # The snapshots and backups that are being created or sent.
         self._calls = 0  # See MAX_CALLS.
         self.size_bytes = 0  # The size at the last measurement.
         self._is_measuring = False

@@ -93,7 +93,7 @@ class CompactionSweeper:
         self._swept = -1  # Like ``done``, but only after this sweeper has run deletion_passes() on the database.
         self._hashings: deque[KVHash] = deque()  # The hashes that must be completed before rows are deleted.
         self._waiting: deque[tuple[int, Deferred[None]]] = deque()
-        self._running = False
+        self.is_running = False
         self._sweeping: Deferred[None] = succeed(None)  # The current or last run of _sweep().
         self._holders = 0  # The number of hold() calls without a release().
         self._released = DeferredGroup[None]()  # The last release() fires this.
@@ -115,8 +115,8 @@ class CompactionSweeper:
             if len(self._hashings) > MAX_HASHES + 1:
                 # The newer hashes would displace its result anyway. The first one may be running.
                 del self._hashings[1]
-        if not self._running and not self._stopped:
-            self._running = True
+        if not self.is_running and not self._stopped:
+            self.is_running = True
             self._sweeping = Deferred.fromCoroutine(self._sweep()).addBoth(self._ended)
 
     def swept(self, revision: int) -> Deferred[None]:
@@ -216,7 +216,7 @@ class CompactionSweeper:
             self._next_holders.fire(None)
 
     def _ended(self, _: Any) -> None:
-        self._running = False
+        self.is_running = False
 
     async def _delete_up_to(self, revision: int) -> None:
         began_s = self.clock.seconds()

@@ -95,7 +95,7 @@ class StreamTests(NetworkCase):
         self.assertTrue(all(abs(drift_s) < 0.2 for _, _, drift_s in trips))
         self.assertEqual((self.first.messages, self.second.messages), ([], []))
         self.assertEqual(self.one.active_since(2), 0.0)
-        self.assertEqual(self.one.version(2), (3, 5, True, False, *[True] * 3, 0, True))
+        self.assertEqual(self.one.version(2), (3, 5, True, False, *[True] * 3, 0, True, True))
 
     def test_error_at_the_loss_of_a_stream(self) -> None:
         """The stream is opened again, even if reporting its loss has failed."""

@@ -53,6 +53,7 @@ class Source:
         self.store = Store(KeyIndex(1 << 20))
         self.v2 = V2Store(V2Hub())
         self.applied = 0
+        self.open_copies = set()
         self.failures: list[Any] = []
         self.write_behind = WriteBehind(
             self.backend, self.worker, self._take, self.clock, self.failures.append, lambda _: None

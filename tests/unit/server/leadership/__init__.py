@@ -1,0 +1,1 @@
+"""Tests of the replacement of a slow leader."""

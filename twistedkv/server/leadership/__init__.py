@@ -1,0 +1,6 @@
+"""Replaces a slow leader. DESIGN.md has the rules, under "Replace a slow leader".
+
+1. :mod:`.exchange` sends reports between the voters, from which :mod:`.links` measures their round trips.
+2. On the leader, :mod:`.monitor` asks :mod:`.policy` which voters are clearly better.
+3. If one has been so for a while, and :mod:`.backoff` allows it, the monitor starts Raft's leadership transfer.
+"""
