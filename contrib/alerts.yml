@@ -5,7 +5,7 @@
 #
 # These rules and the dashboard also work with etcd, with these exceptions:
 # - KVStorageFails, KVSeveralPrimaries, KVMemberStuck, KVMemberStalls, KVClocksDiffer, KVQuotaNearlyFull,
-#   KVBackupTooOld, KVChangesNotBackedUp and the standby alerts never fire, because etcd lacks the metrics.
+#   KVMemberSlow, KVBackupTooOld, KVChangesNotBackedUp and the standby alerts never fire, because etcd lacks the metrics.
 # - KVRequestsSlow needs etcd 3.7, or --metrics=extensive.
 # - KVDataCorrupt needs etcd 3.6 or 3.7. They may count an alarm twice, and it then fires until you restart them.
 # - KVCertificateExpires needs the blackbox exporter, https://github.com/prometheus/blackbox_exporter, with this module:
@@ -270,6 +270,37 @@ groups:
             The member did not respond to clients or peers. Longer stalls cause leader elections. Search its log for
             "took too long". If the line shows little CPU time, give the member a faster disk or a core of its own.
             Otherwise report the line as a bug.
+
+      - alert: KVMemberSlow
+        # Fires when a member lacks CPU time, or loses more than 1 % of the packets to or from every other member.
+        # Distance does not count, because it may be deliberate.
+        expr: >-
+          label_replace(
+            max by (job, instance) (twistedkv_reactor_lag_recent_seconds) > 0.05,
+            "cause", "lack of CPU time", "", ""
+          )
+          or label_replace(
+            min by (job, instance) (
+              sum_over_time(twistedkv_peer_recent_lost_packets[5m])
+              / sum_over_time(twistedkv_peer_recent_sent_packets[5m])
+            ) > 0.01
+            or group by (job, instance) (
+              label_replace(etcd_server_id, "To", "$1", "server_id", "(.*)")
+              and on (job, To) min by (job, To) (
+                sum_over_time(twistedkv_peer_recent_lost_packets[5m])
+                / sum_over_time(twistedkv_peer_recent_sent_packets[5m])
+              ) > 0.01
+            ),
+            "cause", "packet loss", "", ""
+          )
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Member {{ $labels.instance }} of {{ $labels.job }} is slow because of {{ $labels.cause }}.
+          description: >-
+            The member delays its own clients, and all writes while it is the leader. Raise its CPU limit, or look for a
+            saturated or faulty network link. `tkv doctor` shows the measurements.
 
       - alert: KVFileDescriptors
         # Fires when a member uses more than 80 % of its file descriptors.

@@ -33,7 +33,7 @@ from twistedkv.quotas import metrics as quotas
 from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.shipper import LogShipper
 from twistedkv.server.metrics.metrics import ApplyLabels, Histogram, Metrics
-from twistedkv.server.metrics.peers import PeerMetrics
+from twistedkv.server.metrics.peers import MIN_TICKS, PeerMetrics
 from twistedkv.server.metrics.v2 import V2Metrics
 from twistedkv.server.metrics.watch import WatchMetrics
 from twistedkv.server.tasks.collector import MemberMetrics
@@ -207,6 +207,9 @@ def _peers() -> Iterator[Metric]:
     metrics.send_failed(peer)
     metrics.receive_failed(peer)
     metrics.round_trip(peer, 0.0, 0.0)
+    metrics.sent_packets(peer, 1, 0)
+    for _ in range(MIN_TICKS):
+        metrics.ticked(0.0)
     for active in (True, False, True):
         metrics.stream_active(peer, stream, active)
     for ok in (True, False):

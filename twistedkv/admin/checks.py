@@ -24,9 +24,10 @@ from twistedkv.admin.facts import (
     only_on,
     with_status,
 )
-from twistedkv.admin.latency import check_disks, check_round_trips
+from twistedkv.admin.latency import check_disks, check_distances, check_round_trips
 from twistedkv.admin.links import as_peers_see, check_links, is_running
 from twistedkv.admin.probe import STANDBY_WAITS
+from twistedkv.admin.slowmembers import check_cpu, check_packet_loss
 from twistedkv.admin.space import advice_for_alarm, check_space
 from twistedkv.admin.stuck import check_stuck
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
@@ -439,6 +440,9 @@ _CHECKS: Final[tuple[Callable[[ClusterFacts], Iterator[Finding]], ...]] = (
     _check_leader,
     check_links,
     check_round_trips,
+    check_distances,
+    check_packet_loss,
+    check_cpu,
     _check_versions,
     _check_v2,
     _check_alarms,

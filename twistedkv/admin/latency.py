@@ -8,6 +8,7 @@ from math import ceil, comb
 from typing import Final, NamedTuple
 
 from twistedkv.admin.facts import ClusterFacts, Finding, MemberFacts, Severity, names_of, only_on, with_status
+from twistedkv.admin.slowmembers import lacking_cpu
 from twistedkv.config.options import MAX_ELECTION_TIMEOUT_MS
 from twistedkv.pb.diagnosis_pb2 import InspectResponse
 
@@ -16,6 +17,9 @@ _ROUND_TRIPS_PER_ELECTION: Final = 10
 _TOLERANCE: Final = 1.1  # A measurement includes the members' own work, so a link of 100 ms shows a little more.
 _DEFAULT_HEARTBEAT_MS: Final = 100  # The suggested interval is a multiple of this.
 _MAX_PAIRS: Final = 10  # This many round-trip times are listed, which are all of five members.
+# A member is distant if it needs this many times as long as another one to reach a majority, plus the margin.
+_DISTANT_FACTOR: Final = 3
+_DISTANT_MARGIN_MS: Final = 30
 
 # Source: etcd's FAQ and hardware guide: 99 % of all writes should be faster.
 _MAX_SYNC_S: Final = 0.010
@@ -23,6 +27,7 @@ _MAX_COMMIT_S: Final = 0.025
 _MIN_WRITES: Final = 100
 
 _DISK_ADVICE: Final = "Give each member a fast SSD of its own, and check what else uses its disk and CPU"
+_STARVED_ADVICE: Final = "These times include waiting for the CPU, so fix the lack of CPU time first"
 _LOG_ADVICE: Final = (
     "With --log-in-storage, each write waits for the database server. Check the network to it, its load, and its "
     "synchronous standbys, or run the member in the same zone"
@@ -74,6 +79,30 @@ def check_round_trips(facts: ClusterFacts) -> Iterator[Finding]:
         yield Finding(Severity.WARNING, text, f"Check that all members run with {options}, or with longer times")
 
 
+def check_distances(facts: ClusterFacts) -> Iterator[Finding]:
+    """Name the voters that are far from a majority. That may be deliberate, so only the leader gets a warning."""
+    voters = [member for member in facts.members if not member.is_learner]
+    trips = [trip for trip in _round_trips(facts) if not (trip.one.is_learner or trip.other.is_learner)]
+    needed, starved = len(voters) // 2, lacking_cpu(facts)
+    distances = []
+    for member in voters:
+        times_ms = sorted(trip.ms for trip in trips if member in (trip.one, trip.other))
+        # Without all of its round trips, a member could seem farther away than it is.
+        is_measured = len(times_ms) >= max(sum(voter.is_up for voter in voters) - 1, needed, 1)
+        if is_measured and member.member_id not in starved:
+            distances.append((times_ms[needed - 1], member))
+    distances.sort(key=lambda distance: distance[0])
+    for ms, member in distances:
+        best_ms, best = distances[0]
+        if ms > _DISTANT_FACTOR * best_ms + _DISTANT_MARGIN_MS:
+            text = f"{member.label} is at a distance of {ms:.0f} ms from a majority"
+            if member.status is not None and member.status.leader == member.member_id:
+                advice = f"Unless the clients are near it, run `tkv move-leader {best.member_id:x}` at the leader"
+                yield Finding(Severity.WARNING, f"the leader {text}, which delays all writes", advice)
+            else:
+                yield Finding(Severity.OK, f"{text}, which delays its own clients")
+
+
 def _round_trips(facts: ClusterFacts) -> Iterator[_RoundTrip]:
     """One time for each pair of members that has measured it. Of both directions, the less delayed one counts."""
     for one, other in combinations(sorted(facts.members, key=lambda member: member.name), 2):
@@ -119,7 +148,8 @@ def _check_writes(
         p99_s = recent_s or member.metrics.quantile_s(histogram, 0.99) or 0.0
         period = "in the last minute" if recent_s else "since the start"
         if p99_s > limit_s and recent_s != 0:
-            slow.setdefault(advice_for(member), []).append(f"{member.label} up to {p99_s * 1000:.0f} ms {period}")
+            advice = _STARVED_ADVICE if member.member_id in lacking_cpu(facts) else advice_for(member)
+            slow.setdefault(advice, []).append(f"{member.label} up to {p99_s * 1000:.0f} ms {period}")
         else:
             period += " (none in the last minute)" if recent_s == 0 else ""
             others.setdefault(period, []).append((p99_s, member))

@@ -118,6 +118,7 @@ class FakeObserver:
         self.failed_sends = 0
         self.failed_receives = 0
         self.active: set[tuple[int, StreamKind]] = set()
+        self.lags_s: list[float] = []
         self.trips: list[tuple[int, float, float]] = []
         self.snapshots: list[tuple[str, int, bool | None]] = []
 
@@ -156,6 +157,12 @@ class FakeObserver:
 
     def round_trip(self, member_id: int, rtt_s: float, drift_s: float) -> None:
         self.trips.append((member_id, rtt_s, drift_s))
+
+    def sent_packets(self, member_id: int, count: int, lost: int) -> None:
+        """The wires have no packets."""
+
+    def ticked(self, lag_s: float) -> None:
+        self.lags_s.append(lag_s)
 
     def snapshot_sending(self, member_id: int) -> None:
         self.snapshots.append(("sending", member_id, None))

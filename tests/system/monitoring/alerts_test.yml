@@ -373,3 +373,32 @@ tests:
           - {labels: '{alertname="KVQuotaNearlyFull",job="kv",limit="reads",user="shop"}', value: 1}
           - {labels: '{alertname="KVQuotaNearlyFull",job="nameless",limit="leases"}', value: 1}
       - {expr: 'ALERTS', eval_time: 18m, exp_samples: []}
+
+  - name: Member a lacks CPU time, loses packets on the way out or in, had a burst of loss, or is far
+    interval: 1m
+    input_series:
+      - {series: 'twistedkv_reactor_lag_recent_seconds{job="cpu",instance="a"}', values: 0.2x20}
+      - {series: 'twistedkv_reactor_lag_recent_seconds{job="far",instance="a"}', values: 0.001x20}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_sum{job="far",instance="a",To="2"}', values: 0+3x20}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_count{job="far",instance="a",To="2"}', values: 0+15x20}
+      - {series: 'etcd_server_id{job="in",instance="a",server_id="1"}', values: 1x20}
+      - {series: 'etcd_server_id{job="out",instance="b",server_id="2"}', values: 1x20}
+      - {series: 'twistedkv_peer_recent_sent_packets{job="out",instance="a",To="2"}', values: 600x20}
+      - {series: 'twistedkv_peer_recent_lost_packets{job="out",instance="a",To="2"}', values: 30x20}
+      - {series: 'twistedkv_peer_recent_sent_packets{job="out",instance="c",To="2"}', values: 600x20}
+      - {series: 'twistedkv_peer_recent_lost_packets{job="out",instance="c",To="2"}', values: 0x20}
+      - {series: 'twistedkv_peer_recent_sent_packets{job="in",instance="b",To="1"}', values: 600x20}
+      - {series: 'twistedkv_peer_recent_lost_packets{job="in",instance="b",To="1"}', values: 30x20}
+      - {series: 'twistedkv_peer_recent_sent_packets{job="in",instance="b",To="3"}', values: 600x20}
+      - {series: 'twistedkv_peer_recent_lost_packets{job="in",instance="b",To="3"}', values: 0x20}
+      - {series: 'twistedkv_peer_recent_sent_packets{job="burst",instance="a",To="2"}', values: 600x20}
+      - {series: 'twistedkv_peer_recent_lost_packets{job="burst",instance="a",To="2"}', values: 0x5 300x1 0x12}
+      - {series: 'twistedkv_peer_recent_sent_packets{job="far",instance="a",To="2"}', values: 600x20}
+      - {series: 'twistedkv_peer_recent_lost_packets{job="far",instance="a",To="2"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, job, instance, cause) (max_over_time(ALERTS{alertstate="firing"}[20m]))
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="KVMemberSlow",job="cpu",instance="a",cause="lack of CPU time"}', value: 1}
+          - {labels: '{alertname="KVMemberSlow",job="out",instance="a",cause="packet loss"}', value: 1}
+          - {labels: '{alertname="KVMemberSlow",job="in",instance="a",cause="packet loss"}', value: 1}

@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.clientside.facts import member, probe_of
 from twistedkv.admin.facts import ClusterFacts, Severity
-from twistedkv.admin.latency import check_disks, check_round_trips
+from twistedkv.admin.latency import check_disks, check_distances, check_round_trips
 from twistedkv.config.joining import REPLICA_SUFFIX
 from twistedkv.pb.diagnosis_pb2 import InspectResponse, Link
 
@@ -52,6 +52,27 @@ class RoundTripTests(SynchronousTestCase):
         replica = replace(located(3, {1: 300}), name=f"r{REPLICA_SUFFIX}", is_learner=True)
         (finding,) = found(check_round_trips, located(1, {2: 1}), located(2, {1: 1}), replica)
         self.assertIn("300 ms", finding.text)
+
+
+class DistanceTests(SynchronousTestCase):
+    def findings(self, *places_ms):
+        """The findings for members on a line, of which the first one leads."""
+        places = dict(enumerate(places_ms, 1))
+        members = (located(n, {other: abs(at - places[n]) for other, at in places.items()}) for n in places)
+        return found(check_distances, *members)
+
+    def test_only_a_distant_leader_gets_a_warning(self):
+        leader, follower = self.findings(90, 0, 1, 2, 91)
+        self.assertEqual((leader.level, follower.level), (Severity.WARNING, Severity.OK))
+        self.assertIn("m1 is at a distance of 88 ms", leader.text)
+        self.assertIn("move-leader 3`", leader.advice)
+
+    def test_similar_or_short_distances_are_not_reported(self):
+        for places_ms in ((0, 90, 150), (0, 20, 21), (0, 90), (0,)):
+            self.assertEqual(self.findings(*places_ms), [])
+
+    def test_a_member_with_an_unmeasured_link_may_be_near(self):
+        self.assertEqual(found(check_distances, member(1), located(2, {1: 90, 3: 1}), member(3)), [])
 
 
 class SlowWriteTests(SynchronousTestCase):

@@ -52,6 +52,9 @@ async def doctor(channel: Channel, production: bool = False) -> int:
     so doctor reports whether their metrics show open connections. The members also measure their round-trip times. If
     --election-timeout is well below ten times the longest one between voting members, doctor suggests better timeouts.
 
+    Doctor names a slow member and the cause: lack of CPU time, a slow disk, packet loss or distance. None of these
+    changes the exit status.
+
     Only the IDs of the encryption keys are compared. Different keys are a problem, but only a warning if one member has
     all of them, as happens during key rotation.
 

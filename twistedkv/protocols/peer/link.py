@@ -161,6 +161,8 @@ class PeerLink:
             reader.tick(now_s)
         if now_s >= self._probe_s and not self._prober.busy:
             self._probe_s = now_s + PROBE_INTERVAL_S
+            for writer in self._writers.values():
+                self._context.observer.sent_packets(self._member_id, *writer.packets.take())
             probe = self._prober.ask(partial(get_request, PROBING_PATH))
             # A failure is ignored: the streams detect lost peers.
             probe.addCallbacks(self._probed, lambda failure: None, callbackArgs=(now_s,))

@@ -246,11 +246,15 @@ class Peers:
 
     def _begin_ticking(self) -> None:
         if self._ticking is None and not self._stopped:
-            self._ticking = self._reactor.callLater(TICK_S, self._tick)
+            self._ticking = self._reactor.callLater(TICK_S, self._tick, self._reactor.seconds() + TICK_S)
 
-    def _tick(self) -> None:
-        self._ticking = self._reactor.callLater(TICK_S, self._tick)
+    def _tick(self, due_s: float) -> None:
         now_s = self._reactor.seconds()
+        lag_s = max(now_s - due_s, 0)
+        # With a fixed rate, the ticks do not fall into step with the periods in which a throttled process may run.
+        wait_s = TICK_S - lag_s if lag_s < TICK_S / 2 else TICK_S
+        self._ticking = self._reactor.callLater(wait_s, self._tick, now_s + wait_s)
+        self._context.observer.ticked(lag_s)
         for link in list(self.links.values()):
             try:
                 link.tick(now_s)

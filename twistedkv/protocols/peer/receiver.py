@@ -101,6 +101,12 @@ class PeerObserver:
     def round_trip(self, member_id: int, rtt_s: float, drift_s: float) -> None:
         """The result of a probe: round-trip time, and how far the member's clock is ahead of ours."""
 
+    def sent_packets(self, member_id: int, count: int, lost: int) -> None:
+        """A stream has sent ``count`` more packets; see :meth:`PacketCounter.take`."""
+
+    def ticked(self, lag_s: float) -> None:
+        """The timer that checks the streams has fired, ``lag_s`` after it was due."""
+
     def snapshot_sending(self, member_id: int) -> None:
         """Sending a snapshot to this member has started."""
 

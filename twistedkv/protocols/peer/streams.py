@@ -31,6 +31,7 @@ from twistedkv.protocols.peer.identity import (
 )
 from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.protocols.peer.msgappv2 import AppendDecoder, Decoder, Encoder, MessageDecoder, StreamKind
+from twistedkv.protocols.sockets.packetloss import PacketCounter
 from twistedkv.protocols.sockets.reasons import connection_reason
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.scheduling.transitions import Transitions
@@ -97,6 +98,7 @@ class StreamWriter:
 
     def __post_init__(self) -> None:
         self.waiting_bytes = 0  # The size of the entries in the queued messages.
+        self.packets = PacketCounter(getattr(self.transport, "transport", None))
         self._waiting: deque[Message] = deque()
         self._state = READY
         self._written_s = self.now_s

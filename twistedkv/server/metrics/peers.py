@@ -9,7 +9,7 @@ two connections every 30 s; we record each probe, one every 4 s.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
@@ -18,11 +18,13 @@ from prometheus_client.registry import Collector
 
 from twistedkv.protocols.peer.msgappv2 import StreamKind
 from twistedkv.protocols.peer.receiver import PeerObserver
-from twistedkv.server.metrics.metrics import Histogram
+from twistedkv.server.metrics.metrics import Histogram, single
 from twistedkv.server.metrics.peerstats import PeerStats
 
 ROUND_TRIP_SECONDS: Final = tuple(0.0001 * 2**n for n in range(16))
 SNAPSHOT_SECONDS: Final = tuple(0.1 * 2**n for n in range(10))
+RECENT_S: Final = 60.0
+MIN_TICKS: Final = 20  # With fewer, the work of a member's start would count as lag.
 
 
 class PeerMetrics(PeerObserver, Collector):
@@ -44,6 +46,8 @@ class PeerMetrics(PeerObserver, Collector):
         self._streams: dict[int, set[StreamKind]] = {}  # The open streams from each peer.
         self._round_trips: defaultdict[int, Histogram] = defaultdict(lambda: Histogram(ROUND_TRIP_SECONDS))
         self._clock_offsets_s: dict[int, float] = {}  # The clock offset of each peer at its last probe.
+        self._packets: deque[tuple[float, int, int, int]] = deque()  # The time, the peer, and packets sent and lost.
+        self._lags: deque[tuple[float, float]] = deque()  # The time and the lag of each recent tick.
         self._sending = _Snapshots(clock_s)
         self._receiving = _Snapshots(clock_s)
 
@@ -92,6 +96,16 @@ class PeerMetrics(PeerObserver, Collector):
         self._round_trips[member_id].observe(rtt_s)
         self._clock_offsets_s[member_id] = drift_s
 
+    def sent_packets(self, member_id: int, count: int, lost: int) -> None:
+        self._packets.append((self.clock_s(), member_id, count, lost))
+
+    def ticked(self, lag_s: float) -> None:
+        now_s = self.clock_s()
+        self._lags.append((now_s, lag_s))
+        for samples in (self._lags, self._packets):
+            while samples and samples[0][0] < now_s - RECENT_S:
+                samples.popleft()
+
     def snapshot_sending(self, member_id: int) -> None:
         self._sending.begin(member_id)
 
@@ -117,6 +131,7 @@ class PeerMetrics(PeerObserver, Collector):
         ):
             yield _labelled(network + name, "counter", text, label, counts)
         yield from self._collect_connections()
+        yield from self._collect_recent()
         trips = Metric(f"{network}peer_round_trip_time_seconds", "Round-trip time to peers.", "histogram")
         for member_id, distribution in self._round_trips.items():
             distribution.add_to(trips, {"To": f"{member_id:x}"})
@@ -128,6 +143,21 @@ class PeerMetrics(PeerObserver, Collector):
         )
         yield from self._sending.collect(f"{network}snapshot_send_", "To", "sent to a peer")
         yield from self._receiving.collect(f"{network}snapshot_receive_", "From", "received from a peer")
+
+    def _collect_recent(self) -> Iterator[Metric]:
+        sent, lost = Counter[int](), Counter[int]()
+        for _, peer, sent_count, lost_count in self._packets:
+            if self._streams.get(peer):  # A machine that is down loses all packets, but not because of its network.
+                sent[peer] += sent_count
+                lost[peer] += lost_count
+        for kind, counts in (("sent", sent), ("lost", lost)):
+            text = f"TCP packets to a peer that were {kind} in the last minute. Needs Linux."
+            known = {peer: max(count, 0) for peer, count in counts.items() if sent[peer]}
+            yield _labelled(f"twistedkv_peer_recent_{kind}_packets", "gauge", text, "To", known)
+        if self._streams and len(self._lags) >= MIN_TICKS:
+            lags_s = sorted(lag_s for _, lag_s in self._lags)
+            text = "How late this member's timers fired in the last minute (75th percentile)."
+            yield single("twistedkv_reactor_lag_recent_seconds", "gauge", text, lags_s[len(lags_s) * 3 // 4])
 
     def _collect_connections(self) -> Iterator[Metric]:
         active = Metric("etcd_network_active_peers", "1 if this peer is connected.", "gauge")

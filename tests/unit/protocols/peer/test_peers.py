@@ -349,6 +349,12 @@ class StreamTests(NetworkCase):
         self.network.run(2)
         self.assertIsNotNone(lost.active_since(1))
 
+    def test_throttling_shows_as_lag(self) -> None:
+        """That holds even if a tick's interval is nearly a multiple of the period in which the process runs."""
+        for _ in range(200):
+            self.network.reactor.advance(0.28)
+        self.assertGreater(max(self.network.observers[1].lags_s), 0.2)
+
     def test_clock_drift_is_seen(self) -> None:
         """Probes detect a peer whose clock is wrong."""
         self.network.add(3, wall_s=lambda: self.network.reactor.seconds() + 100)

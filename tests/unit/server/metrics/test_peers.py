@@ -145,6 +145,26 @@ class PeerMetricsTests(SynchronousTestCase):
         self.peers.stream_active(B, StreamKind.APPENDS, False)
         self.assertNotIn("offset_seconds{", self.metrics.exposition().decode())
 
+    def recent(self, lags_s: list[float]) -> list[float]:
+        """The packets sent and lost, and the lag, after one tick per second with these lags."""
+        for lag_s in lags_s:
+            self.clock.advance(1)
+            self.peers.ticked(lag_s)
+        return [sample.value for each in self.peers.collect() if "recent" in each.name for sample in each.samples]
+
+    def test_loss_covers_the_last_minute_of_connected_peers(self) -> None:
+        self.peers.stream_active(B, StreamKind.APPENDS, True)
+        for sent, lost in ((10**9, 0), (100, 15), (100, -1)):
+            self.recent([0] * 60)
+            self.peers.sent_packets(B, sent, lost)
+            self.peers.sent_packets(C, sent, lost)
+            self.assertEqual(self.recent([0]), [sent, max(lost, 0), 0])
+
+    def test_only_lasting_lag_counts(self) -> None:
+        self.peers.stream_active(B, StreamKind.APPENDS, True)
+        lags_s = [self.recent(each) for each in ([0.5] * 4, [0] * 99, [0.2] * 20, [0] * 60)]
+        self.assertEqual(lags_s, [[], [0], [0.2], [0]])
+
     def test_snapshots(self) -> None:
         """Snapshots in progress, succeeded and failed, and the duration of successful ones."""
         self.peers.snapshot_sending(B)
