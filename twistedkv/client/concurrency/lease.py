@@ -238,7 +238,8 @@ class _Renewal:
             raise RPCError(Code.UNAVAILABLE, "the server ended the stream") from None
 
     async def _exchange(self) -> LeaseKeepAliveResponse:
-        if self._stream is None:
+        if self._stream is None or self._stream.is_draining:
+            self.drop_stream()
             self._stream = await self._channel.stream(LEASE_KEEP_ALIVE, require_leader=True)
         self._stream.send(LeaseKeepAliveRequest(ID=self._id))
-        return await anext(self._stream)
+        return await self._channel.latency.timed(self._stream.__anext__(), self._clock.seconds())

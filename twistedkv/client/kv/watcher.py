@@ -6,6 +6,7 @@ Source: etcd ``client/v3/watch.go``.
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from math import inf
 from typing import Any, Final, TypeVar
 
 from twisted.internet.defer import CancelledError, Deferred, TimeoutError
@@ -40,6 +41,7 @@ T = TypeVar("T")
 
 _FIRST_PAUSE_S: Final = 0.05  # The first pause between attempts to resume. It doubles with each attempt.
 _LONGEST_PAUSE_S: Final = 1.0
+_FRESH_S: Final = 3.0  # A watch leaves a slow server only after a progress notice that is at most this old.
 _REASON: Final = "rpc error: code = "  # Some versions of etcd put a whole gRPC status into cancel_reason.
 
 _log = Logger()
@@ -104,6 +106,8 @@ class Watcher:
         self._last_reason = ""
         self.cancel_reason = ""
         self._has_warned = False  # Whether the current outage has been logged as a warning.
+        self._wants_progress = request.progress_notify  # Whether the caller expects progress notices.
+        self._move_until_s = -inf
 
     def __repr__(self) -> str:
         what = "prefix" if self._request.range_end else "key"
@@ -129,6 +133,7 @@ class Watcher:
 
     def request_progress(self) -> None:
         """Ask the server for a progress notice. There is no answer while the watch is behind."""
+        self._wants_progress = True
         if self._stream is not None:
             self._stream.send(WatchRequest(progress_request=WatchProgressRequest()))
 
@@ -184,7 +189,15 @@ class Watcher:
             await deferLater(self._channel.reactor, self._backoff.next_delay_s())
         stream = await self._channel.stream(WATCH, require_leader=True)
         stream.send(WatchRequest(create_request=self._request))
+        stream.on_draining = self._prepare_move
         return stream
+
+    def _prepare_move(self) -> None:
+        """Ask for a revision from which to resume elsewhere, because that of the last event may be compacted."""
+        now_s = self._channel.reactor.seconds()
+        if self._stream is not None and now_s >= self._move_until_s:
+            self._move_until_s = now_s + _FRESH_S
+            self._stream.send(WatchRequest(progress_request=WatchProgressRequest()))
 
     async def _first_response(self, stream: StreamingCall[WatchRequest, WatchResponse]) -> WatchResponse:
         """Wait for the confirmation of the watch. Pings would take much longer to show that the server is dead."""
@@ -277,6 +290,11 @@ class Watcher:
             request.start_revision = response.events[-1].kv.mod_revision + 1
         else:
             request.start_revision = max(request.start_revision, response.header.revision + 1)
+            if self._stream is not None and self._stream.is_draining:
+                if self._channel.reactor.seconds() < self._move_until_s:
+                    self._stream.cancel()
+                    self._stream = None
+                return response if self._wants_progress else None
         return response
 
     def _canceled(self, response: WatchResponse) -> WatchResponse | None:

@@ -17,6 +17,7 @@ from twistedkv.client.transport.autosync import AutoSync, KnownMembers
 from twistedkv.client.transport.clock import steady
 from twistedkv.client.transport.connection import GrpcClient, SecuringContext
 from twistedkv.client.transport.endpoints import CertificateRevokedError, ConnectError, Endpoint, SettingNames
+from twistedkv.client.transport.latency import CALL_BYTES, TIMED_METHODS, LatencyMonitor
 from twistedkv.client.transport.links import MAX_RACE_S, LinkSelector, ServerLink
 from twistedkv.client.transport.pacing import RetryPacer
 from twistedkv.client.transport.refusals import RefusalCache, with_denied_keys
@@ -38,7 +39,7 @@ from twistedkv.errors import (
     error_of,
 )
 from twistedkv.pb.methods import AUTHENTICATE, MEMBER_LIST, Method, Q, R
-from twistedkv.pb.rpc_pb2 import AuthenticateRequest, MemberListRequest
+from twistedkv.pb.rpc_pb2 import AuthenticateRequest, MemberListRequest, RangeRequest
 from twistedkv.protocols.grpc.client import DEFAULT_LIMITS, MessageLimits, Metadata
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.contexts import TLSConfig
@@ -79,6 +80,7 @@ class Channel:
     It uses one server until that fails, and then the first one that responds. A call that the server may have carried
     out is repeated only if that is harmless. A call that was refused without any effect, for example by a learner, goes
     to the next server. One that was refused for its user's rate waits, and is repeated. Use it in the reactor's thread.
+    It also leaves a server that is much slower than another one.
 
     Args:
         endpoints: addresses of the cluster's servers.
@@ -153,6 +155,7 @@ class Channel:
         # This is an attribute, so that the channels from only() share it.
         self.expected_cluster: Callable[[Endpoint], int] = self._expected_cluster
         self._selector = LinkSelector(self, self.known_endpoints)
+        self.latency = LatencyMonitor(self, self._selector)
         self._closed = False
         self._files = tls or TLSConfig()
         self.renewer = CertificateRenewer(self, self._files, reactor)
@@ -179,6 +182,7 @@ class Channel:
         single.wait_for_ready = wait_for_ready
         single.endpoints = (endpoint,)
         single._selector = LinkSelector(single, [endpoint])
+        single.latency = LatencyMonitor(single, single._selector)
         single._members, single.auto_sync = None, AutoSync(None, self.reactor)
         single.cleanup = CleanupQueue(self.reactor)
         single._pacer = RetryPacer(self.reactor, self.random)
@@ -207,8 +211,11 @@ class Channel:
             KVError: the server's refusal, as the class in :mod:`twistedkv.errors` that has its text.
         """
         timeout_s = self.timeout_s if timeout_s is None else timeout_s
+        began_s, latency = self.reactor.seconds(), self.latency
+        if began_s < latency.settled_s and isinstance(request, RangeRequest):
+            request = copy(request)
+            request.serializable = False  # Otherwise, leaving a slow server could take the reader back in time.
         message = request.SerializeToString()
-        began_s = self.reactor.seconds()
         until_s = began_s + timeout_s
 
         async def ask(client: GrpcClient, metadata: Metadata) -> bytes:
@@ -217,12 +224,15 @@ class Channel:
                 raise RPCError(Code.DEADLINE_EXCEEDED, f"{NO_REPLY} {timeout_s:g} s")
             if on_send is not None:
                 on_send()
-            return await client.unary(method.path, message, left_s if left_s < inf else None, metadata, self.limits)
+            reply = await client.unary(method.path, message, left_s if left_s < inf else None, metadata, self.limits)
+            latency.traffic_bytes += CALL_BYTES + len(message) + len(reply)
+            return reply
 
         refusals = 0
         while True:
             try:
-                return method.decode(await self._try_all(ask, method.repeatable, until_s))
+                call = self._try_all(ask, method.repeatable, until_s)
+                return method.decode(await (latency.timed(call, began_s) if method in TIMED_METHODS else call))
             except PermissionDeniedError as error:
                 raise with_denied_keys(error, request) from None
             except RateLimitedError as error:
@@ -267,6 +277,7 @@ class Channel:
     async def close(self) -> None:
         """Close all connections. Calls in progress and later ones fail with CANCELLED."""
         await self.cleanup.finish()
+        await self.latency.stop()
         await self.auto_sync.stop()
         await self.renewer.stop()
         self._closed = True

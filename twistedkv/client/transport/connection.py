@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from math import ceil
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -72,6 +73,8 @@ class GrpcClient(protocol.Protocol):
         self._reads = 0  # How many times data has arrived.
         self._probes = DeferredGroup[None]()
         self.is_doubted = False  # Whether the server may be dead; see doubt().
+        self.is_draining = False  # Whether close_when_answered() also waits for all streams.
+        self.on_drain: dict[object, Callable[[], None]] = {}  # A callback for each stream.
 
     @property
     def accepts_calls(self) -> bool:
@@ -159,9 +162,17 @@ class GrpcClient(protocol.Protocol):
             self._end()
         return self.when_lost()
 
+    def drain(self) -> None:
+        """Ask the streams to move, and close the connection after the last call. Make no more calls on it."""
+        self.is_draining = True
+        for notify in list(self.on_drain.values()):
+            notify()
+        self.close_when_answered()
+
     def close_when_answered(self) -> None:
         """Close the connection as soon as no unary call or download is in progress. Make no more calls on it."""
-        if any(isinstance(stream, UnaryCall) or stream in self._downloads for stream in self._grpc.streams.values()):
+        streams = self._grpc.streams.values()
+        if any(self.is_draining or isinstance(stream, UnaryCall) or stream in self._downloads for stream in streams):
             self._closing = self._reactor.callLater(_CLOSING_CHECK_S, self.close_when_answered)
         elif self.is_lost:
             return

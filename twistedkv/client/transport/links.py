@@ -141,8 +141,17 @@ class ServerLink:
         """Use the connection for no more calls."""
         client, self.client = self.client, None
         self._retired = [old for old in (*self._retired, client) if old is not None and not old.is_lost]
+        for old in self._retired:
+            old.is_draining = False
         if client is not None:
             client.close_when_answered()
+
+    def drain(self) -> None:
+        """Like :meth:`retire`, but streams continue until they end or move by themselves."""
+        client, self.client = self.client, None
+        if client is not None:
+            self._retired = [old for old in (*self._retired, client) if not old.is_lost]
+            client.drain()
 
     def retire_if_silent(self) -> None:
         """After a call without an answer, give up a connection on which nothing else has arrived either.

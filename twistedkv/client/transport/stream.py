@@ -27,6 +27,9 @@ class StreamingCall(Generic[Q, R]):
         client: the connection to the server.
         error_of: called with the status code and text of a stream that fails. Returns the error to raise.
         avoid_server: makes the channel use another server for its next calls.
+
+    Attributes:
+        on_draining: called whenever the iteration has to wait while :attr:`is_draining` is true.
     """
 
     def __init__(
@@ -48,9 +51,16 @@ class StreamingCall(Generic[Q, R]):
         self._unread: deque[R] = deque()
         self._end: Exception | None = None  # The exception with which the iteration ends.
         self._waiting: Deferred[None] | None = None
+        self.on_draining: Callable[[], None] = lambda: None
+        client.on_drain[self] = self._wake
         self._call: ClientStream = client.open_stream(
             method.path, self._on_message, self._on_end, metadata, limits=limits
         )
+
+    @property
+    def is_draining(self) -> bool:
+        """Whether the channel has left this server for a faster one. The stream still works."""
+        return self._client.is_draining
 
     def send(self, request: Q) -> None:
         """Send a request."""
@@ -78,6 +88,8 @@ class StreamingCall(Generic[Q, R]):
             if self._end is not None:
                 raise self._end
             self._waiting = Deferred()
+            if self._client.is_draining:
+                self.on_draining()
             try:
                 await self._waiting
             except CancelledError:
@@ -103,6 +115,7 @@ class StreamingCall(Generic[Q, R]):
         self._wake()
 
     def _on_end(self, code: int, text: str) -> None:
+        self._client.on_drain.pop(self, None)
         self._end = with_denied_keys(self._error_of(code, text), self._request) if code else StopAsyncIteration()
         self._wake()
 

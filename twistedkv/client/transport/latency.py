@@ -1,0 +1,193 @@
+"""Moves a channel from a slow server to one that is clearly faster.
+
+Slow calls only start a comparison, because their cause may be the request, the leader or the client's network. The
+comparison asks several servers at the same moments for a linearizable member list. That needs no permission, and a
+server answers it only if it reaches the leader and has caught up.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Awaitable, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from math import inf
+from random import Random
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+
+from twistedkv.errors import KVError
+from twistedkv.pb.methods import DELETE_RANGE, LEASE_GRANT, MEMBER_LIST, PUT, RANGE, TXN, Method, Q, R
+from twistedkv.pb.rpc_pb2 import MemberListRequest
+from twistedkv.scheduling.backoff import Backoff
+from twistedkv.scheduling.deferreds import all_of
+
+if TYPE_CHECKING:
+    from twistedkv.client.transport.endpoints import Endpoint
+    from twistedkv.client.transport.links import LinkSelector, ServerLink
+    from twistedkv.scheduling.reactor import Reactor
+
+TIMED_METHODS: Final = frozenset({RANGE, PUT, DELETE_RANGE, TXN, LEASE_GRANT})  # Others may wait, as for a lock.
+CALL_BYTES: Final = 256  # Each call adds this much to the traffic, so that many small ones count as load.
+_BUSY_BYTES: Final = 64 << 10  # With more traffic during a call, the client itself may be why it is slow.
+_SLOW_S: Final = 0.05  # Users notice this latency, or this difference between two servers.
+_BLOCKED_S: Final = 0.02  # If a timer is later than this, the client's event loop was blocked.
+_SAMPLE_INTERVAL_S: Final = 0.5
+_SAMPLES: Final = 12
+_SLOW_SAMPLES: Final = 4  # This is less than half, because lost packets delay only some calls.
+_START_DELAY_S: Final = (1.0, 8.0)
+_CANDIDATES: Final = 4
+_ROUNDS: Final = 36
+_ROUND_PAUSE_S: Final = 0.4  # Pauses are random up to this, so that they cannot match the period of a CPU limit.
+_COMPARISON_S: Final = 14.0  # A very slow server gets fewer rounds.
+_PROBE_TIMEOUT_S: Final = 1.0
+_CONNECT_TIMEOUT_S: Final = 5.0
+_FACTOR: Final = 3
+_MIN_WINS: Final = 7
+_WINS_PER_LOSS: Final = 4
+_SETTLE_S: Final = 5.0
+_CALM_S: Final = 3600.0  # After this long without a reason to compare, the pauses are short again.
+
+_log = Logger()
+
+T = TypeVar("T")
+
+
+class MonitoredChannel(Protocol):
+    """The interface that a :class:`LatencyMonitor` needs of its channel."""
+
+    reactor: Reactor
+    random: Random
+
+    def only(self, endpoint: Endpoint, wait_for_ready: bool) -> AbstractAsyncContextManager[MonitoredChannel]:
+        """A channel to one server."""
+
+    async def unary(self, method: Method[Q, R], request: Q, timeout_s: float) -> R:
+        """Make a call."""
+
+
+def is_clearly_faster(candidate_s: Sequence[float], current_s: Sequence[float]) -> bool:
+    """Whether a server is several times faster in total, and in too many rounds for that to be chance."""
+    needed = _MIN_WINS + _WINS_PER_LOSS * _wins(current_s, candidate_s)
+    return _wins(candidate_s, current_s) >= needed and _FACTOR * sum(candidate_s) < sum(current_s)
+
+
+def _wins(own_s: Sequence[float], other_s: Sequence[float]) -> int:
+    return sum(other > max(_FACTOR * own, own + _SLOW_S) for own, other in zip(own_s, other_s, strict=True))
+
+
+class LatencyMonitor:
+    """Times a few of a channel's calls, and looks for a faster server if they are slow.
+
+    Attributes:
+        traffic_bytes: the total size of the channel's answered calls. The channel adds to it.
+        settled_s: until then, the server in use may lack writes that the previous one has confirmed.
+    """
+
+    def __init__(self, channel: MonitoredChannel, selector: LinkSelector) -> None:
+        self._channel = channel
+        self._selector = selector
+        self._clock = channel.reactor
+        self.traffic_bytes = 0
+        self.settled_s = -inf
+        self._samples: deque[ServerLink | None] = deque(maxlen=_SAMPLES)  # The server of each call, if it was slow.
+        self._next_sample_s = self._next_comparison_s = -inf
+        self._comparing: Deferred[None] | None = None
+        self._after_staying = Backoff(30, 900, channel.random)
+        # Load follows the clients, so their next server may soon look just as slow.
+        self._after_moving = Backoff(600, 86_400, channel.random)
+
+    def timed(self, call: Awaitable[T], now_s: float) -> Awaitable[T]:
+        """Return what to await instead of ``call``."""
+        return call if now_s < self._next_sample_s or len(self._selector.links) == 1 else self._sample(call)
+
+    async def stop(self) -> None:
+        """End a comparison in progress, and start no other."""
+        comparing, self._comparing, self._next_comparison_s = self._comparing, None, inf
+        if comparing is not None:
+            comparing.cancel()
+            await comparing
+
+    async def _sample(self, call: Awaitable[T]) -> T:
+        clock, link, before_bytes = self._clock, self._selector.current, self.traffic_bytes
+        self._next_sample_s = inf
+        late_s: list[float] = []
+        due_s = clock.seconds() + _SLOW_S
+        timer = clock.callLater(_SLOW_S, lambda: late_s.append(clock.seconds() - due_s))
+        try:
+            return await call
+        finally:
+            if timer.active():
+                timer.cancel()
+            self._next_sample_s = clock.seconds() + _SAMPLE_INTERVAL_S
+            is_slow = late_s and late_s[0] < _BLOCKED_S and self.traffic_bytes - before_bytes < _BUSY_BYTES
+            self._samples.append(link if is_slow else None)
+            if self._samples.count(link) >= _SLOW_SAMPLES and clock.seconds() >= self._next_comparison_s:
+                comparing = Deferred.fromCoroutine(self._try_to_leave(link))
+                self._comparing = comparing.addErrback(lambda failure: failure.trap(CancelledError) and None)
+
+    async def _try_to_leave(self, slow: ServerLink) -> None:
+        clock, selector, backoff = self._clock, self._selector, self._after_staying
+        if clock.seconds() > self._next_comparison_s + _CALM_S:
+            self._after_staying.reset()
+            self._after_moving.reset()
+        self._next_comparison_s = inf
+        await deferLater(clock, self._channel.random.uniform(*_START_DELAY_S))
+        has_recovered = slow is selector.current and slow not in self._samples
+        if not has_recovered and (faster := await self._faster_than(slow)):
+            # A timeout may have moved the calls meanwhile, but not the streams. Otherwise choose at random, because all
+            # clients together might overload the fastest server.
+            link = selector.current if selector.current in faster else self._channel.random.choice(faster)
+            with suppress(KVError):
+                await link.connected()
+                if selector.current in (slow, link) and link in selector.links:
+                    _log.info("leaving {slow}, because {fast} is much faster", slow=slow.endpoint, fast=link.endpoint)
+                    selector.current, backoff, self.settled_s = link, self._after_moving, clock.seconds() + _SETTLE_S
+                    slow.drain()
+        self._next_comparison_s = clock.seconds() + backoff.failed()
+
+    async def _faster_than(self, slow: ServerLink) -> list[ServerLink]:
+        """Compare servers on separate connections, on which neither errors nor queues are shared with other calls."""
+        random, others = self._channel.random, [link for link in self._selector.links if link is not slow]
+        async with AsyncExitStack() as stack:
+            current, *candidates = [
+                _LatencyProbe(link, await stack.enter_async_context(self._channel.only(link.endpoint, False)))
+                for link in (slow, *random.sample(others, min(len(others), _CANDIDATES)))
+            ]
+            await all_of([Deferred.fromCoroutine(each.connect()) for each in (current, *candidates)])
+            candidates = [each for each in candidates if each.cluster_id and each.cluster_id == current.cluster_id]
+            until_s = self._clock.seconds() + _COMPARISON_S
+            while candidates and len(current.times_s) < _ROUNDS and self._clock.seconds() < until_s:
+                await deferLater(self._clock, random.uniform(0, _ROUND_PAUSE_S))
+                await all_of([Deferred.fromCoroutine(each.measure()) for each in (current, *candidates)])
+                candidates = [each for each in candidates if not each.has_failed]
+                if len(current.times_s) % (_ROUNDS // 3) == 0:  # The advantage must show in each third of the rounds.
+                    third = slice(-_ROUNDS // 3, None)
+                    candidates = [each for each in candidates if _wins(each.times_s[third], current.times_s[third])]
+        return [each.link for each in candidates if is_clearly_faster(each.times_s, current.times_s)]
+
+
+class _LatencyProbe:
+    """One server's part in a comparison."""
+
+    def __init__(self, link: ServerLink, channel: MonitoredChannel) -> None:
+        self.link = link
+        self._channel = channel
+        self.times_s: list[float] = []
+        self.cluster_id = 0
+        self.has_failed = False
+
+    async def connect(self) -> None:
+        with suppress(KVError):
+            response = await self._channel.unary(MEMBER_LIST, MemberListRequest(), _CONNECT_TIMEOUT_S)
+            self.cluster_id = response.header.cluster_id
+
+    async def measure(self) -> None:
+        began_s = self._channel.reactor.seconds()
+        try:
+            await self._channel.unary(MEMBER_LIST, MemberListRequest(linearizable=True), _PROBE_TIMEOUT_S)
+        except KVError:
+            self.has_failed = True
+        self.times_s.append(self._channel.reactor.seconds() - began_s)
