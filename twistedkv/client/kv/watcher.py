@@ -106,7 +106,8 @@ class Watcher:
         self._last_reason = ""
         self.cancel_reason = ""
         self._has_warned = False  # Whether the current outage has been logged as a warning.
-        self._wants_progress = request.progress_notify  # Whether the caller expects progress notices.
+        self._wants_progress = False  # Whether the caller has asked for a progress notice.
+        self._moved_at = 0  # The revision after the progress notice with which the watch has left a slow server.
         self._move_until_s = -inf
 
     def __repr__(self) -> str:
@@ -288,16 +289,26 @@ class Watcher:
         if response.events:
             # The header may be ahead of the events of a watch that catches up.
             request.start_revision = response.events[-1].kv.mod_revision + 1
-        else:
-            request.start_revision = max(request.start_revision, response.header.revision + 1)
-            if self._stream is not None and self._stream.is_draining:
-                if self._channel.reactor.seconds() < self._move_until_s:
-                    self._stream.cancel()
-                    self._stream = None
-                return response if self._wants_progress else None
-        return response
+            return response
+        return self._progressed(response)
+
+    def _progressed(self, notice: WatchResponse) -> WatchResponse | None:
+        if self._stream is not None and self._stream.is_draining:
+            if self._channel.reactor.seconds() < self._move_until_s:
+                self._stream.cancel()
+                self._stream, self._moved_at = None, notice.header.revision + 1
+            # Before 3.4.31 and 3.5.13, etcd may send a requested notice ahead of events. So the watch resumes from
+            # its last event, and relies on this notice only if that revision is compacted.
+            if not self._wants_progress:
+                return None
+        self._request.start_revision = max(self._request.start_revision, notice.header.revision + 1)
+        return notice
 
     def _canceled(self, response: WatchResponse) -> WatchResponse | None:
+        if self._request.start_revision < response.compact_revision <= self._moved_at:
+            self._request.start_revision = self._moved_at
+            self._lost("its revision was compacted")
+            return None
         if response.compact_revision:
             self.cancel()
             raise CompactedError(response.compact_revision)

@@ -106,6 +106,16 @@ class SlowServerTests(memorycluster.MemoryClusterCase):
         self.assertEqual((self.open_ports(), lease.is_alive), ([2], True))
         self.run_now(lease.revoke())
 
+    def test_a_watch_resumes_from_its_last_event_because_etcd_may_report_progress_early(self):
+        watcher = Watcher(self.writer(1, 2), pb.WatchCreateRequest(key=b"quiet", start_revision=2))
+
+        async def follow():
+            return [response async for response in watcher]
+
+        self.background(follow())
+        self.cluster.advance(30)
+        self.assertEqual((self.open_ports(), watcher.next_revision), ([2], 2))
+
     def test_watch_follows_calls_that_a_timeout_has_moved(self):
         channel = self.writer(1, 2)
         self.watch(channel, b"k")
