@@ -79,6 +79,7 @@ class Cluster(ClusterOfProcesses):
 
     def __init__(self, directory: Path, setup: Setup, server: Server) -> None:
         self._setup = setup
+        self._distant_s: dict[str, float] = {}
         self._machines = [Machine(number + 1) for number in range(setup.members)] if setup.round_trip_ms else []
         ensure_certificates(directory / "pki", [machine.address for machine in self._machines])
         options = set(server.options)
@@ -114,6 +115,10 @@ class Cluster(ClusterOfProcesses):
             if other is not own:
                 own.cut_off(other)
 
+    def move_away(self, member: ServerProcess, round_trip_ms: float) -> None:
+        """Lengthen the round trip between a member and the others."""
+        self._distant_s[member.peer_host] = round_trip_ms / 1000
+
     def _make_member(self, kind: type[ServerProcess], *args: Any, **kwargs: Any) -> ServerProcess:
         member = kind(*args, **kwargs)
         member.demands_certificate = self._setup.demands_certificate
@@ -122,7 +127,7 @@ class Cluster(ClusterOfProcesses):
         return member
 
     def _start_on_machines(self) -> None:
-        delay_packets(self._setup.round_trip_ms / 1000)
+        delay_packets(self._setup.round_trip_ms / 1000, self._distant_s)
         for machine, member in zip(self._machines, self.members, strict=True):
             if self._setup.sync_ms:
                 machine.run(delay_syncs, self._setup.sync_ms / 1000)

@@ -15,10 +15,11 @@ import struct
 import subprocess
 import threading
 import time
-from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
+from heapq import heappop, heappush
 from pathlib import Path
+from socket import inet_ntoa
 from typing import Final
 
 # From linux/if_tun.h.
@@ -43,14 +44,23 @@ _RECEIVE, _SEND = 0xC0502100, 0xC0182101
 _NOTIFICATION_BYTES: Final = 80
 
 
-def delay_packets(round_trip_s: float) -> None:
-    """Put the machines of this process so far apart. The process itself stays next to each of them."""
+def delay_packets(round_trip_s: float, distant_s: Mapping[str, float]) -> None:
+    """Put the machines of this process so far apart. The process itself stays next to each of them.
+
+    Args:
+        distant_s: the longer round trips of some machines, by address. The caller may add to it later.
+    """
+
+    def delay_s(packet: bytes) -> float:
+        source, target = inet_ntoa(packet[12:16]), inet_ntoa(packet[16:20])
+        return max(round_trip_s, distant_s.get(source, 0), distant_s.get(target, 0)) / 2
+
     device = os.open("/dev/net/tun", os.O_RDWR)
     fcntl.ioctl(device, _TUNSETIFF, struct.pack("16sH22x", b"delay", _IFF_TUN_WITHOUT_HEADER))
     for interface in Path("/proc/sys/net/ipv4/conf").iterdir():
         (interface / "rp_filter").write_text("0")  # packets arrive from the device instead of their sender's link
     subprocess.run(["ip", "-batch", "-"], input=_ROUTING, text=True, check=True)
-    _start_delaying(device, lambda: os.read(device, _MTU), lambda packet: os.write(device, packet), round_trip_s / 2)
+    _start_delaying(device, lambda: os.read(device, _MTU), lambda packet: os.write(device, packet), delay_s)
 
 
 def delay_syncs(sync_s: float) -> None:
@@ -75,18 +85,21 @@ def delay_syncs(sync_s: float) -> None:
     def succeed(call_id: bytes) -> None:
         fcntl.ioctl(listener, _SEND, call_id + bytes(16))  # the result, the error and the flags are 0
 
-    _start_delaying(listener, receive_id, succeed, sync_s)
+    _start_delaying(listener, receive_id, succeed, lambda _: sync_s)
 
 
-def _start_delaying(source: int, receive: Callable[[], bytes], send: Callable[[bytes], object], delay_s: float) -> None:
+def _start_delaying(
+    source: int, receive: Callable[[], bytes], send: Callable[[bytes], object], delay_s: Callable[[bytes], float]
+) -> None:
     def run() -> None:
-        waiting: deque[tuple[float, bytes]] = deque()
+        waiting: list[tuple[float, bytes]] = []
         while True:
             timeout_s = max(waiting[0][0] - time.monotonic(), 0) if waiting else None
             with suppress(FileNotFoundError):  # a signal has ended the sync
                 if select.select([source], [], [], timeout_s)[0]:  # epoll would round the timeout to milliseconds
-                    waiting.append((time.monotonic() + delay_s, receive()))
+                    arrived_s, item = time.monotonic(), receive()
+                    heappush(waiting, (arrived_s + delay_s(item), item))
                 while waiting and waiting[0][0] <= time.monotonic():
-                    send(waiting.popleft()[1])
+                    send(heappop(waiting)[1])
 
     threading.Thread(target=run, daemon=True).start()

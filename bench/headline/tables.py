@@ -11,8 +11,9 @@ from bench.headline.failover import CLIENTS, Failover
 from bench.headline.fleet import RollingRestart, Storm
 from bench.headline.generators import H2load, Load, Method
 from bench.headline.runs import LoadTest
+from bench.headline.slowleader import SETTLING_S, SlowLeader
 
-Experiment = LoadTest | Failover | Storm | RollingRestart
+Experiment = LoadTest | Failover | SlowLeader | Storm | RollingRestart
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +38,8 @@ class Table:
 
 _SINGLE: Final = Setup(members=1)
 _LOCAL: Final = Setup(members=3, is_production=True)
-_ZONES: Final = replace(_LOCAL, round_trip_ms=2, sync_ms=3)
+_NEAR: Final = replace(_LOCAL, round_trip_ms=2)
+_ZONES: Final = replace(_NEAR, sync_ms=3)
 _DISTANT: Final = replace(_LOCAL, round_trip_ms=20)
 
 _RATE: Final = Column("requests per second", lambda run: run.sent.rate, ",.0f", is_higher_better=True)
@@ -100,6 +102,15 @@ TABLES: Final = {
         _RATE,
         _COSTS,
     ),
+    "slow-leader": Table(
+        f"Put at a healthy follower, {SETTLING_S} s after a fault begins, members 2 ms apart",
+        {
+            "All members healthy": SlowLeader(_NEAR),
+            "The leader runs for 30 ms of every 300": SlowLeader(_NEAR, is_starved=True),
+            "The leader is 90 ms from the others": SlowLeader(_NEAR, round_trip_ms=90),
+        },
+        Column("median ms", float, ".1f"),
+    ),
     "storm": Table(
         "Handshakes with one member, all at once",
         {"3,000 clients": Storm(_SINGLE, 3000)},
@@ -127,4 +138,4 @@ TABLES: Final = {
         _COSTS,
     ),
 }
-DEFAULT_TABLES: Final = [name for name in TABLES if name not in ("storm", "restart", "saturated")]
+DEFAULT_TABLES: Final = [name for name in TABLES if name not in ("slow-leader", "storm", "restart", "saturated")]
