@@ -14,6 +14,7 @@ from tests.simulation.machines.network import PERFECT, Quality
 from tests.simulation.machines.observed import Parts
 from tests.simulation.plan import ALL_FEATURES, WRONG_CLOCKS
 from tests.simulation.seedscase import SeedsCase
+from tests.simulation.slowness import SLOWNESS
 from tests.simulation.world import TRACE_LINES, World, run_seed, scratch
 
 _SEEDS = range(10, 10 + scaled(90))
@@ -62,6 +63,12 @@ class ManySeedsTests(SeedsCase):
         """A healthy majority makes progress during each kind of ordeal."""
         for ordeal in ordeals.KINDS:
             self.simulate(range(3), ordeal=ordeal, size=3, chaos_s=10.0)
+
+    def test_slow_members(self) -> None:
+        """Leadership leaves the slow members in at most one move."""
+        for ordeal in SLOWNESS:
+            for size in (3, 5):
+                self.simulate(range(1), ordeal=ordeal, size=size, has_extensions=True, chaos_s=5.0)
 
     def test_quotas(self) -> None:
         """The counts equal a recount after writes, deletes, expiries, restarts, snapshots and restores."""
