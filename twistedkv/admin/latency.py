@@ -58,7 +58,8 @@ def check_round_trips(facts: ClusterFacts) -> Iterator[Finding]:
     pairs = comb(len(facts.members), 2)
     others += f"; {pairs - len(trips)} of {pairs} could not be measured" if len(trips) < pairs else ""
     yield Finding(Severity.OK, f"round-trip times: {', '.join(map(str, trips[:_MAX_PAIRS]))}{others}")
-    longest = next((trip for trip in trips if not (trip.one.is_replica or trip.other.is_replica)), None)
+    ignored = {member.member_id for member in facts.members if member.is_replica} | lacking_cpu(facts).keys()
+    longest = next((trip for trip in trips if not ignored & {trip.one.member_id, trip.other.member_id}), None)
     if longest is None:
         return
     needed_ms = min(longest.ms / _TOLERANCE * _ROUND_TRIPS_PER_ELECTION, MAX_ELECTION_TIMEOUT_MS)
@@ -97,7 +98,8 @@ def check_distances(facts: ClusterFacts) -> Iterator[Finding]:
         if ms > _DISTANT_FACTOR * best_ms + _DISTANT_MARGIN_MS:
             text = f"{member.label} is at a distance of {ms:.0f} ms from a majority"
             if member.status is not None and member.status.leader == member.member_id:
-                advice = f"Unless the clients are near it, run `tkv move-leader {best.member_id:x}` at the leader"
+                at_leader = f" --endpoints={member.endpoints[0]}" if member.endpoints else ""
+                advice = f"Unless the clients are near it, run `tkv move-leader {best.member_id:x}{at_leader}`"
                 yield Finding(Severity.WARNING, f"the leader {text}, which delays all writes", advice)
             else:
                 yield Finding(Severity.OK, f"{text}, which delays its own clients")

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from twistedkv.admin.facts import ClusterFacts, Finding, MemberFacts, Severity
 
-_MAX_LAG_S: Final = 0.05  # The alert KVMemberSlow has the same threshold.
+_MAX_LAG_S: Final = 0.02  # A limit of half a CPU causes about 25 ms.
 _LAG_FACTOR: Final = 4  # Members that share a busy machine all lag, and none of them is the cause.
 _MAX_LOSS: Final = 0.01
 _MIN_LOST: Final = 5  # An idle link carries so few packets that a single loss can exceed _MAX_LOSS.

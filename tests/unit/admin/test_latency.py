@@ -65,7 +65,7 @@ class DistanceTests(SynchronousTestCase):
         leader, follower = self.findings(90, 0, 1, 2, 91)
         self.assertEqual((leader.level, follower.level), (Severity.WARNING, Severity.OK))
         self.assertIn("m1 is at a distance of 88 ms", leader.text)
-        self.assertIn("move-leader 3`", leader.advice)
+        self.assertIn("move-leader 3", leader.advice)
 
     def test_similar_or_short_distances_are_not_reported(self):
         for places_ms in ((0, 90, 150), (0, 20, 21), (0, 90), (0,)):

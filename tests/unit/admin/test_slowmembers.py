@@ -16,7 +16,7 @@ def texts(check, metrics):
 
 class SlowMemberTests(SynchronousTestCase):
     def test_lag_counts_if_it_is_long_and_unlike_the_others(self):
-        for lags_s, expected in (((0, 0.2, 0), ["m2"]), ((0, 0.04, 0), []), ((0.06, 0.2, 0.1), []), ((), [])):
+        for lags_s, expected in (((0, 0.025, 0), ["m2"]), ((0, 0.01, 0), []), ((0.06, 0.2, 0.1), []), ((), [])):
             metrics = [{"twistedkv_reactor_lag_recent_seconds": lag_s} for lag_s in lags_s]
             self.assertEqual([text.split()[0] for text in texts(check_cpu, [*metrics, {}])], expected)
 
