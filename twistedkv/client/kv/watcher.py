@@ -106,7 +106,7 @@ class Watcher:
         self._last_reason = ""
         self.cancel_reason = ""
         self._has_warned = False  # Whether the current outage has been logged as a warning.
-        self._wants_progress = False  # Whether the caller has asked for a progress notice.
+        self._wants_progress = False  # Whether the caller waits for a progress notice that it has requested.
         self._moved_at = 0  # The revision after the progress notice with which the watch has left a slow server.
         self._move_until_s = -inf
 
@@ -301,6 +301,7 @@ class Watcher:
             # its last event, and relies on this notice only if that revision is compacted.
             if not self._wants_progress:
                 return None
+        self._wants_progress = False
         self._request.start_revision = max(self._request.start_revision, notice.header.revision + 1)
         return notice
 

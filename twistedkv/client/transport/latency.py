@@ -1,7 +1,7 @@
 """Moves a channel from a slow server to one that is clearly faster.
 
 Slow calls only start a comparison, because their cause may be the request, the leader or the client's network. The
-comparison asks several servers at the same moments for a linearizable member list. That needs no permission, and a
+comparison asks several servers at the same moments for a linearizable member list. That needs no access to keys, and a
 server answers it only if it reaches the leader and has caught up.
 """
 
