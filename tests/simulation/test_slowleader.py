@@ -72,12 +72,18 @@ class SlowLeaderTests(NearCase):
 
     @slow
     def test_leadership_moves_to_the_member_that_reaches_all(self):
+        """Neither an operator's choice nor maintenance prevents that, and it returns after the link is repaired."""
+
         async def scenario(world, leader):
             connection, (separated, third) = world.connect("follower"), followers(world)
+            move_away(third)
             await move_leader(world, leader)
+            leader.member.metrics.defragmenting = 1
             firewall(world, leader, [separated])
             self.assertEqual((await moves_in(world, AIM_S), third.leads), (1, True))
-            await connection.ask(methods.PUT, pb.PutRequest(key=b"k"), 0.1)
+            await connection.ask(methods.PUT, pb.PutRequest(key=b"k"), 0.3)
+            world.network.heal()
+            self.assertEqual(await moves_in(world, 120), 1)
 
         self.play(scenario)
 
@@ -211,6 +217,19 @@ class StayingLeaderTests(NearCase):
             self.play(scenario, role)
 
     @slow
+    def test_the_operators_choice_stands_if_the_target_learns_of_it_late(self):
+        async def scenario(world, leader):
+            chosen = world.machine("follower")
+            move_away(chosen)
+            await world.sleep(5)
+            world.network.without_reports.add(chosen.member_id)
+            await move_leader(world, chosen)
+            world.network.without_reports.clear()
+            self.assertEqual(await moves_in(world, 2 * AIM_S), 0)
+
+        self.play(scenario)
+
+    @slow
     def test_a_move_before_the_leaders_removal_does_not_stand(self):
         async def scenario(world, leader):
             distant = world.machine("follower")
@@ -257,8 +276,8 @@ class MoveBackoffTests(NearCase):
                 replication = machine.member.cluster.replication
                 replication.route(MessageType.TIMEOUT_NOW, lambda _: attempts_s.append(world.clock.seconds()))
             move_away(leader)
-            await world.sleep(660)
-            self.assertEqual([(later - earlier) // 60 for earlier, later in pairwise(attempts_s)], [2, 8])
+            await world.sleep(560)
+            self.assertEqual([(later - earlier) // 10 * 10 for earlier, later in pairwise(attempts_s)], [20, 480])
             self.assertEqual(leader.member.metrics.slow_leader_transfers, 0)
 
         self.play(scenario)

@@ -36,17 +36,19 @@ class RoundTrip(_message.Message):
     def __init__(self, member: _Optional[int] = ..., seconds: _Optional[float] = ...) -> None: ...
 
 class LeaderMove(_message.Message):
-    __slots__ = ("term", "number", "source", "target", "is_manual", "backoff")
+    __slots__ = ("term", "number", "source", "target", "is_manual", "backoff", "is_for_speed")
     TERM_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     TARGET_FIELD_NUMBER: _ClassVar[int]
     IS_MANUAL_FIELD_NUMBER: _ClassVar[int]
     BACKOFF_FIELD_NUMBER: _ClassVar[int]
+    IS_FOR_SPEED_FIELD_NUMBER: _ClassVar[int]
     term: int
     number: int
     source: int
     target: int
     is_manual: bool
     backoff: int
-    def __init__(self, term: _Optional[int] = ..., number: _Optional[int] = ..., source: _Optional[int] = ..., target: _Optional[int] = ..., is_manual: _Optional[bool] = ..., backoff: _Optional[int] = ...) -> None: ...
+    is_for_speed: bool
+    def __init__(self, term: _Optional[int] = ..., number: _Optional[int] = ..., source: _Optional[int] = ..., target: _Optional[int] = ..., is_manual: _Optional[bool] = ..., backoff: _Optional[int] = ..., is_for_speed: _Optional[bool] = ...) -> None: ...

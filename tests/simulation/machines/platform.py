@@ -17,6 +17,7 @@ from tests.simulation.machines.disk import SEGMENT_BYTES, SimulatedDisk
 from tests.simulation.machines.network import SimulatedTransport
 from tests.simulation.machines.observed import ObservedLog
 from tests.simulation.machines.workers import SimulatedWorker
+from tests.simulation.slowness import SLOWNESS
 from twistedkv.app.platform import Platform
 from twistedkv.app.repair.fetcher import StateFetcher
 from twistedkv.app.restore.verifyworker import verify_newest
@@ -169,8 +170,8 @@ class SimulatedPlatform(Platform):
         real = super().raft_config(config, member_id)
         if not self._world.plan.has_low_limits:
             return real
-        # If all logs are slow, a few small appends per sync carry fewer entries than the clients propose.
-        min_inflight = real.max_inflight if self._world.plan.ordeal == "all logs are slow" else 1
+        # If all logs or the leader are slow, a few small appends carry fewer entries than the clients propose.
+        min_inflight = real.max_inflight if self._world.plan.ordeal in ("all logs are slow", *SLOWNESS) else 1
         # Above this limit, a leader drops forwarded writes, and their clients time out. An ordeal requires progress.
         min_uncommitted_bytes = real.max_uncommitted_bytes if self._world.plan.ordeal else 2000
         return replace(

@@ -23,6 +23,7 @@ from twistedkv.server.persistence.database import MemberState
 BETTER_FOR_S: Final = 18  # A voter must be better for this long. One pause stays in the samples for WINDOW_S.
 # During the leader's maintenance, it must be better for this long. There is a limit, because an upload may hang.
 MAINTENANCE_S: Final = 1800
+FIRST_RETRY_S: Final = 20  # The wait after a first attempt that has failed, as it may if packets are lost.
 BUSY_SHARE: Final = 0.4  # A leader that uses this share of a CPU causes its own delays, as its successor would.
 STORM_HANDSHAKES: Final = 32  # This many queued TLS handshakes count as maintenance.
 
@@ -45,6 +46,9 @@ class LeaderMonitor:
         self._node, self._me = self.wal.node, self.cluster.member_id
         self._checked_s, self._checked_commit = 0.0, 0  # The time and the commit index at the last check.
         self._busy_until_s = -inf
+        self._attempt = LeaderMove()  # The last automatic transfer from this process.
+        self._is_transferring = False
+        self._completed: LeaderMove | None = None
         self._term = 0  # The term of the last known leader. The following attributes belong to that term.
         self._better_for_s: dict[int, float] = {}
         self._probation_until_s = -inf  # If this leader is slow before this time, the move to it has not helped.
@@ -62,7 +66,7 @@ class LeaderMonitor:
         if target == self._me:
             self._accept(predecessor=self._me)
         else:
-            self._announce(target, steps=0)
+            self._announce(LeaderMove(target=target, is_manual=True), steps=0)
 
     def successor_among(self, voters: Sequence[int]) -> int:
         """The first of these voters that can lead, unless another one is clearly better."""
@@ -75,24 +79,48 @@ class LeaderMonitor:
 
     def leader_changed(self) -> None:
         """Begin anew if there is a new leader, and complete the move that has led to it."""
-        node, move = self._node, self._backoff.last
-        if not node.leader or node.term == self._term:
+        node = self._node
+        if node.leader and node.term != self._term:
+            self._term, self._better_for_s, self._probation_until_s = node.term, {}, -inf
+            if node.leader != self._me:
+                self._accepted = None
+            self._complete_move()
+
+    def _complete_move(self) -> None:
+        """Act once on the move that has led to this leader. A new voter may learn of it only after its election."""
+        move = self._backoff.last
+        if (
+            move is self._completed
+            or not move.target
+            or (move.target, move.term + 1) != (self._node.leader, self._term)
+        ):
             return
-        self._term, self._better_for_s, self._probation_until_s = node.term, {}, -inf
-        if node.leader != self._me:
-            self._accepted = None
-        if (move.target, move.term + 1) != (node.leader, node.term):
-            return
-        if move.is_manual:
-            if move.target == self._me:
-                self._accept(predecessor=move.source)
-        elif move.target == self._me:
+        self._completed = move
+        if move.target == self._me and move.is_manual:
+            self._accept(predecessor=move.source)
+        elif move.target == self._me and move.is_for_speed:
             self._probation_until_s = self.host.monotonic_s() + WAITS_S[0]
-        elif move.source == self._me:
+        elif move is self._attempt:
             self.host.metrics.slow_leader_transfers += 1
+
+    def _check_attempt(self, now_s: float) -> None:
+        """Notice that this leader's transfer has timed out, which Raft does not report."""
+        if not self._is_transferring or self._node.transferee:
+            return
+        attempt, self._is_transferring = self._attempt, False
+        if attempt.term == self._node.term:
+            if attempt.backoff == 1:
+                self._backoff.until_s = now_s + FIRST_RETRY_S
+            _log.warn(
+                "the leadership transfer to {target:x} timed out; the next one waits {seconds:.0f} s",
+                target=attempt.target,
+                seconds=self._backoff.until_s - now_s,
+            )
 
     def _check(self) -> None:
         now_s = self.host.monotonic_s()
+        self._complete_move()
+        self._check_attempt(now_s)
         if self._node.role is Role.LEADER and self.host.config.auto_leader_transfer and self._all_report():
             self._compare(now_s)
         else:
@@ -104,13 +132,16 @@ class LeaderMonitor:
         self._update_accepted(own)
         candidates = self._links.candidates()
         better = better_leaders(own, candidates, self._accepted)
-        self._count_time(better, min(now_s - self._checked_s, INTERVAL_S))
+        # Maintenance can delay reports, but does not explain a lost connection.
+        connected = 1 + sum(self.cluster.peers.active_since(voter) is not None for voter in self._links.by_id)
+        is_excused = bool(better) and candidates[better[0]].reached <= connected and self._is_in_maintenance()
+        self._count_time(better, min(now_s - self._checked_s, INTERVAL_S), is_excused)
         ready = [voter for voter in better if self._better_for_s[voter] >= BETTER_FOR_S and self._is_current(voter)]
         if not ready or self._node.transferee:
             return
         if now_s < self._probation_until_s:
             self._probation_until_s = -inf
-            self._announce(0, steps=2)
+            self._announce(LeaderMove(), steps=2)
             _log.warn(
                 "the transfer of leadership to this member has not helped; the next one waits {minutes:.0f} minutes",
                 minutes=(self._backoff.until_s - now_s) / 60,
@@ -118,9 +149,9 @@ class LeaderMonitor:
         elif now_s >= self._backoff.until_s:
             self._transfer(ready[0], candidates[ready[0]], own)
 
-    def _count_time(self, better: Sequence[int], elapsed_s: float) -> None:
+    def _count_time(self, better: Sequence[int], elapsed_s: float, is_excused: bool) -> None:
         """Add the time for the voters that are better. Subtract it twice for the others, so that noise adds up to 0."""
-        gain_s = elapsed_s * BETTER_FOR_S / MAINTENANCE_S if better and self._is_in_maintenance() else elapsed_s
+        gain_s = elapsed_s * BETTER_FOR_S / MAINTENANCE_S if is_excused else elapsed_s
         before, self._better_for_s = self._better_for_s, {}
         for voter in self._links.by_id:
             total_s = before.get(voter, 0.0) + (gain_s if voter in better else -2 * elapsed_s)
@@ -136,13 +167,15 @@ class LeaderMonitor:
             own_reached=own.reached,
             own_ms=own.majority_s * 1000,
         )
-        self._announce(target, steps=1)  # The wait also applies if the transfer fails.
+        self._attempt = LeaderMove(target=target, is_for_speed=theirs.reached == own.reached)
+        self._announce(self._attempt, steps=1)  # The wait also applies if the transfer fails.
+        self._is_transferring = True
         self._node.transfer_leader(target)
         self.lifecycle.wake()
 
-    def _announce(self, target: int, steps: int) -> None:
-        """Tell all voters of a move. The report precedes Raft's messages, so the target has it before it is elected."""
-        move = LeaderMove(term=self._node.term, source=self._me, target=target, is_manual=not steps)
+    def _announce(self, move: LeaderMove, steps: int) -> None:
+        """Tell all voters of a move. The report precedes the messages of the transfer."""
+        move.term, move.source = self._node.term, self._me
         self._backoff.record(move, steps, self.host.monotonic_s())
         self.exchange.send(self._links.by_id)
 
