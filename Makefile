@@ -63,8 +63,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .DEFAULT_GOAL := help
 .PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' Makefile)
 
-help: ## List the targets.
-	@awk -F ':.*## ' '/^[a-z-]*:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' Makefile
+## Everyday targets
 
 serve: .venv/.client ## Start one member on https://127.0.0.1:2379, with data and certificates in ./data.
 	@$(PY) -c 'from twisted.scripts.twistd import run; run()' --nodaemon twistedkv --data-dir=data
@@ -74,9 +73,6 @@ cluster: .venv/.client ## Start a local cluster of three members, with data and 
 
 test: .venv/.dev ## Run the tests in memory that are not marked as slow, a short simulation and a smoke test. Needs only Python.
 	$(TRIAL) -j 3 tests.smoke tests.quick
-
-test-slow: .venv/.dev ## Run the tests in memory that are marked as slow, and most of the simulation. Needs only Python.
-	$(TRIAL) -j 3 tests.slow
 
 check: .venv/.dev .venv/.protoc ## Check style, types and generated files.
 	$(PY) -m ruff format --check .
@@ -95,11 +91,17 @@ docs: .venv/.docs ## Build the manual as a site with search, in build/site. Fail
 	.venv/docs/bin/zensical build --clean --strict
 	@echo "To read it at http://127.0.0.1:8000, run: $(PY) -m http.server --bind 127.0.0.1 --directory build/site"
 
+help: ## List the targets.
+	@awk -F ':.*## ' '/^## / { printf "%s%s:\n", groups++ ? "\n" : "", substr($$0, 4) } \
+		/^[a-z-]*:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' Makefile
+
+## More tests and checks
+
+test-slow: .venv/.dev ## Run the tests in memory that are marked as slow, and most of the simulation. Needs only Python.
+	$(TRIAL) -j 3 tests.slow
+
 check-console: tools/console/node_modules ## Check style and types of the console's JavaScript. Needs Node.js and npm.
 	npm --prefix tools/console --silent run check
-
-vendor: tools/console/node_modules ## Bundle the console's editor, CodeMirror, again. Needs Node.js and npm.
-	npm --prefix tools/console --silent run vendor
 
 test-components: .venv/.dev .venv/.protoc install-programs ## Run the gate's tests with etcd, PostgreSQL, MariaDB, Chromium, S3, Consul, the proxies and Helm.
 	$(TIER) $(COMPONENT_TESTS)
@@ -120,9 +122,6 @@ test-mysql: .venv/.dev ## Test with MariaDB, or with the mysqld that TWISTEDKV_M
 
 test-console: .venv/.dev docs ## Test the console and the site of the manual in Chromium.
 	$(TIER) tests.console
-
-pictures: .venv/.dev ## Renew the pictures of the console in docs/images. Needs Chromium and pngquant.
-	$(TRIAL) tests.console.pictures.Manual
 
 test-compat: .venv/.dev .venv/.protoc etcd ## Compare with three releases of etcd, and run clusters of both. Needs Go.
 	$(TRIAL) -j 6 tests.compat
@@ -159,6 +158,13 @@ coverage: .venv/.dev ## Demand full branch coverage of Raft, the state machine a
 		tests.unit.storage.encryption.test_formats
 	$(PY) -m coverage report
 
+fuzz: .venv/.dev ## Run the property tests with new examples, and feed damaged input to each parser for 10 minutes.
+	TWISTEDKV_NEW_EXAMPLES=1 $(TRIAL) -j 2 $$(grep -rl --include='test_*.py' '^from hypothesis' tests)
+	-$(PIP) install --only-binary :all: atheris  # not for every version of Python
+	$(PY) -m tools.fuzz
+
+## Programs that the tests need
+
 install-tools: .venv/.dev .venv/.protoc tools/console/node_modules ## Install what the checks and `make test` need.
 
 install-programs: helm seaweedfs consul openapi-tools etcd ## Install the programs of the next five targets into ~/.cache/twistedkv.
@@ -178,13 +184,10 @@ consul: .venv/.dev ## Install Consul, Traefik and a Prometheus with Consul's dis
 openapi-tools: .venv/.dev ## Install Schemathesis and a generator of clients for the tests, once, and print their Python.
 	@$(PY) -m tests.support.openapi
 
+## Benchmarks
+
 hostile: .venv/.dev ## Attack a member in ten ways, and measure the effect on other clients.
 	$(PY) -m bench.hostile
-
-fuzz: .venv/.dev ## Run the property tests with new examples, and feed damaged input to each parser for 10 minutes.
-	TWISTEDKV_NEW_EXAMPLES=1 $(TRIAL) -j 2 $$(grep -rl --include='test_*.py' '^from hypothesis' tests)
-	-$(PIP) install --only-binary :all: atheris  # not for every version of Python
-	$(PY) -m tools.fuzz
 
 million: .venv/.dev etcd ## Load a million keys into each storage, and etcd; a restart must take less than 15 seconds.
 	$(PY) -m bench.large --rows=million --size=1 --results=build/million.jsonl
@@ -242,6 +245,8 @@ bench-services: .venv/.dev ## Measure DNS, registrations and templates with 10,0
 bench-blocking: .venv/.dev consul ## Compare the CPU time of 1,000 blocking queries for keys with Consul's.
 	$(PY) -m bench.blocking
 
+## Generated files and packages
+
 generate: .venv/.dev .venv/.protoc ## Regenerate the protobuf modules, docs/configuration.md, docs/reference, the man page and openapi.json.
 	$(PROTOC_PY) tools/protobuf.py
 	$(PY) -m tools.configuration > docs/configuration.md.new
@@ -251,6 +256,12 @@ generate: .venv/.dev .venv/.protoc ## Regenerate the protobuf modules, docs/conf
 	mv man/twistedkv.1.new man/twistedkv.1
 	$(PY) -m tools.openapi > twistedkv/api/rest/openapi.json.new
 	mv twistedkv/api/rest/openapi.json.new twistedkv/api/rest/openapi.json
+
+vendor: tools/console/node_modules ## Bundle the console's editor, CodeMirror, again. Needs Node.js and npm.
+	npm --prefix tools/console --silent run vendor
+
+pictures: .venv/.dev ## Renew the pictures of the console in docs/images. Needs Chromium and pngquant.
+	$(TRIAL) tests.console.pictures.Manual
 
 # This target has an environment of its own, so that PYTHON also counts if .venv exists. PyPI refuses the platform tag
 # linux, so auditwheel replaces it by the manylinux tag of the oldest glibc that the wheel works with.
