@@ -25,6 +25,7 @@ nav:
       - Installation: docs/install.md
       - Tutorial: docs/tutorial.md
       - Concepts: docs/concepts.md
+      - Contents: docs/contents.md
   - Guides:
       - Command line: docs/cli.md
       - Web console: docs/console.md

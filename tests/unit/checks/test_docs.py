@@ -46,12 +46,13 @@ class ManualTests(SynchronousTestCase):
         self.assertEqual(broken, [])
 
     def test_navigation(self) -> None:
-        """The site's navigation and the README lead to each page."""
+        """The site's navigation and the table of contents lead to each page."""
         listed = re.findall(r": (\S+\.md)$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)
         names = [page.relative_to(ROOT).as_posix() for page in pages()]
         self.assertEqual(sorted(listed), sorted(names))
-        linked = {path for path, _ in _LINK.findall((ROOT / "README.md").read_text())}
-        self.assertEqual(set(names) - linked, {"README.md"})
+        contents = ROOT / "docs" / "contents.md"
+        linked = {(contents.parent / path).resolve() for path, _ in _LINK.findall(contents.read_text())}
+        self.assertEqual(set(pages()) - linked, {ROOT / "README.md", contents})
 
     def test_no_old_messages(self) -> None:
         """Each message in troubleshooting.md is still in the source. An ellipsis stands for any text."""
