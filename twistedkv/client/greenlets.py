@@ -51,7 +51,10 @@ def held_native_lock() -> LockType:
 
 
 def held_lock() -> tuple[LockType, Callable[[], object]]:
-    """An acquired lock for the caller to wait for while other greenlets run, and its release for any thread."""
+    """Return a lock that is already held, and a function that releases it from any thread.
+
+    The caller waits by acquiring the lock. Under gevent, other greenlets run meanwhile.
+    """
     if not _can_switch():
         lock = held_native_lock()
         return lock, lock.release

@@ -18,7 +18,8 @@ class _Known:
     value: bytes
     lease: int
     revision: int
-    unaffected_by: Outage | None  # If the key is deleted because of this outage, it is not kept.
+    # The key or its lease is too new to expire because of this outage, so its deletion gets no grace period.
+    unaffected_by: Outage | None
 
 
 class CatalogEntries:

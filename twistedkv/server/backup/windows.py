@@ -46,7 +46,7 @@ class RestoreTarget(NamedTuple):
 
     @property
     def option(self) -> str:
-        """The option of ``snapshot restore`` for a target that is a position."""
+        """The option of ``snapshot restore`` that names this target, which must be a revision or an index."""
         return f"--rev {self.revision}" if self.last is None else f"--index {self.last}"
 
     def is_before(self, point: RestorePoint) -> bool:

@@ -78,7 +78,10 @@ class RewritableBackend(Protocol):
         """Write records, and rows that exist already, in one transaction. If a server loses it, it is not repeated."""
 
     def erase(self, convert: Callable[[bytes], bytes]) -> bool:
-        """Convert the stored key of the CA, and erase some deleted data. Returns whether all of it is erased."""
+        """Take one step in erasing deleted rows from the database's files. Returns whether none are left.
+
+        If the database holds the CA's private key, that is first replaced by ``convert(key)``.
+        """
 
 
 class _Write(NamedTuple):
