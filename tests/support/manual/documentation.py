@@ -9,7 +9,8 @@ left running as soon as they serve. What the text before a block asks the reader
 - *as `NAME`*, before a fence in another language, saves it in a file.
 - `` `name=b address=10.0.0.2` `` means that the block also runs with this line in place of its first one.
 
-In a ``console`` fence, the lines after a command, which begins with ``$``, are its output.
+In a ``console`` fence, the lines after a command, which begins with ``$``, are its output. There, ``…`` stands
+for any part of a line, and spaces at the end of a line can be left out.
 
 A comment ``<!-- not run: REASON -->`` before a block excludes it.
 """
@@ -159,7 +160,9 @@ class DocumentationCase(ServerCase):
                 continue
             self.assertEqual(process.returncode, 0, f"{block.script}\n{output}")
             if block.output is not None:
-                self.assertEqual(output, self.localized(block.output), block.script)
+                shown = self.localized(block.output)
+                pattern = " *\n".join(re.escape(line).replace("…", ".*") for line in shown.split("\n"))
+                self.assertTrue(re.fullmatch(pattern, output), f"{block.script}printed {output!r}, not {shown!r}")
 
     def stop_servers(self) -> None:
         """Press Ctrl-C in each terminal in which a server runs."""

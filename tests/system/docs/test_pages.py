@@ -100,8 +100,9 @@ class PageTests(DocumentationCase):
         """The steps make a full database accept writes again."""
         self.run_block(Block("", "sh", "twistedkv --data-dir=data --quota-backend-bytes=2MB\n"))
         self.run_block(Block("", "sh", "while head -c 700000 /dev/urandom | tkv put large; do :; done\n"))
-        self.run_block(Block("", "sh", "tkv alarm list | grep NOSPACE\ntkv del large\n"))
-        self.run_page(PAGES["maintenance.md"])
+        self.run_block(Block("", "sh", "tkv del large -w json > deleted.json\n"))
+        revision = json.loads((self.directory / "deleted.json").read_text())["header"]["revision"]
+        self.run_page(PAGES["maintenance.md"].replace(" 29", f" {revision}").replace(" 4%", " …%"))
         self.run_block(Block("", "sh", "head -c 700000 /dev/urandom | tkv put large\n"))
 
     def test_reference_replicas(self) -> None:
@@ -155,3 +156,8 @@ class RunnerTests(DocumentationCase):
         """Output that differs from the output on the page is noticed."""
         self.run_page("```console\n$ echo a\na\n```\n")
         self.assertRaises(self.failureException, self.run_page, "```console\n$ echo a\nb\n```\n")
+
+    def test_varying_output(self) -> None:
+        """An ellipsis stands for a part of one line, but not for further lines."""
+        self.run_page("```console\n$ echo took 3 s\ntook … s\n```\n")
+        self.assertRaises(self.failureException, self.run_page, "```console\n$ echo a; echo b\na…\n```\n")

@@ -17,6 +17,10 @@ from typing import Final
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
+from twistedkv.config.memory import MemoryLimit
+from twistedkv.protocols.memory import MAX_REQUEST_MEMORY_BYTES
+from twistedkv.server.persistence.database import BACKLOG_BYTES
+from twistedkv.storage.mvcc.chunks import KEY_BYTES
 
 _PAGE: Final = (ROOT / "docs" / "limits.md").read_text()
 _TABLE: Final = re.compile(r"^\|[^|]*\| Limit \|.*\n((?:\|.*\n)+)", re.MULTILINE)
@@ -53,3 +57,19 @@ class LimitsPageTests(SynchronousTestCase):
             if figure["name"] and documented != _value_of(figure["name"]):
                 wrong.append(f"{figure[0]} is {_value_of(figure['name'])}")
         self.assertEqual(wrong, [])
+
+    def test_examples_of_memory_limits(self) -> None:
+        """The tables for three memory limits have the sizes that a member calculates."""
+        limits = [MemoryLimit(mib << 20) for mib in (256, 512, 2048)]
+        rows = {
+            "The room is full at": lambda limit: round(limit.max_key_bytes / (KEY_BYTES + 50) / 1e6, 1),
+            "Value cache": lambda limit: limit.cache_bytes(0) >> 20,
+            "Pending writes": lambda limit: limit.max_write_bytes >> 20,
+            "Open requests": lambda limit: limit.scaled(MAX_REQUEST_MEMORY_BYTES) >> 20,
+            "Changes not yet in the database": lambda limit: limit.scaled(BACKLOG_BYTES) >> 20,
+            "Previous values": lambda limit: limit.max_read_bytes >> 20,
+        }
+        lines = _PAGE.split("### Memory limits")[1].replace(",", "").splitlines()
+        for name, size_under in rows.items():
+            row = next(line for line in lines if line.startswith(f"| {name}"))
+            self.assertEqual([float(cell) for cell in row.split("|")[2:5]], [size_under(each) for each in limits], name)
