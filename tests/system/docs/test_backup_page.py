@@ -5,11 +5,13 @@ The modules named ``test_worst_day`` run those for disaster recovery.
 
 from __future__ import annotations
 
+import os
 from datetime import UTC, datetime, timedelta
 
-from tests.support.manual.documentation import Block, DocumentationCase, section
+from tests.support.manual.documentation import Block, DocumentationCase, blocks, section
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S
+from tests.support.servers.s3 import s3_client, start_s3
 
 
 class BackupPageTests(DocumentationCase):
@@ -45,3 +47,19 @@ class BackupPageTests(DocumentationCase):
         self.run_block(Block("", "sh", "tkv put greeting mistake\n"))
         self.run_page(section("backup.md", "Point-in-time recovery").replace("1 minute ago", time))
         self.check_old_client("127.0.0.1", "wanted")
+
+    def test_s3(self) -> None:
+        """The server and tkv use the key in s3.env, and a backup reaches the bucket."""
+        start_s3(self)
+        bucket = s3_client()
+        variables, start, listing = blocks(section("backup.md", "Store backups in S3"))
+        text = variables.code.replace("your-key-id", "access").replace("your-secret-key", "secret")
+        (self.directory / "s3.env").write_text(text.replace("https://s3.example.com", os.environ["AWS_ENDPOINT_URL"]))
+        self.run_block(Block("", "sh", "export AWS_SECRET_ACCESS_KEY=wrong\n"))
+        self.run_block(start)
+
+        def has_snapshot() -> bool:
+            return any(".db" in each["Key"] for each in bucket.list_objects_v2(Bucket="backups")["Contents"])
+
+        until("a backup is written", has_snapshot, HANG_S)
+        self.run_block(listing)

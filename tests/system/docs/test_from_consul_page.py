@@ -16,6 +16,7 @@ class PageTests(DocumentationCase):
             request(consul_port, f"/v1/kv/{key}?flags={len(value)}", "PUT", value)
         page = (ROOT / "docs" / "from-consul.md").read_text().replace(":8500", f":{port}")
         export = f"{program('consul')} kv export -http-addr=127.0.0.1:{consul_port}"
+        page = page.replace("$ consul lock", f"$ {program('consul')} lock -http-addr=127.0.0.1:{port}")
         self.run_block(Block("", "sh", "twistedkv --data-dir=data\n"))
         self.run_page(page.replace("consul kv export", export))
         self.assertEqual({key: request(port, f"/v1/kv/{key}?raw").body for key in VALUES}, VALUES)
