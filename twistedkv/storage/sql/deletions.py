@@ -19,7 +19,7 @@ from twistedkv.storage.sql.schema import buckets, revisions
 
 TOMBSTONES_PER_STATEMENT = 320  # This makes 960 parameters. SQLite before 3.32 allowed 999.
 STATEMENT_BYTES = 4 << 20  # The keys in one statement have at most this size.
-_COLLECTED_ROWS: Final = 2_000  # Rows that fill no statement of tombstones are inserted in batches of this size.
+_COLLECTED_ROWS: Final = 2_000  # The rows for `insert_rows` are inserted once this many have been collected.
 _INSERT: Final = f"INSERT INTO {revisions.name} ({', '.join(revisions.c.keys())}) VALUES "
 
 _table: Final = buckets[BUCKET]
