@@ -14,10 +14,11 @@ from pathlib import Path
 
 from tests import ROOT
 from tests.simulation.__main__ import digest
+from tests.simulation.checks.truth import Violation
 from tests.simulation.machines.network import PERFECT
 from tests.simulation.plan import ALL_FEATURES
 from tests.simulation.seedscase import SeedsCase
-from tests.simulation.world import scratch
+from tests.simulation.world import World, scratch
 from tests.support.selection import slow
 
 
@@ -70,6 +71,22 @@ class SimulationTests(SeedsCase):
         worlds = self.simulate(range(10, 12), replicas=2, reconfigures=False, strict=False, quotas=False)
         names = [each.name for world in worlds for each in world.truth.membership.listed()]
         self.assertTrue(any(name.endswith("@replica") for name in names), names)
+
+
+class RemovalCheckTests(SeedsCase):
+    @slow
+    def test_false_removal(self) -> None:
+        """A run fails if a member stops as removed although no entry removes it."""
+        with scratch() as directory:
+            world = World(0, Path(directory), size=3, ordeal="", chaos_s=1.0, reconfigures=False, quotas=False)
+
+            def stop_as_removed() -> None:
+                machine = next(iter(world.machines.values()))
+                machine.removed = True
+                machine.kill(power_cut=False)
+
+            world.clock.callLater(0.9, stop_as_removed)
+            self.assertIn("removed", str(self.assertRaises(Violation, world.run)))
 
 
 class DeterminismTests(SeedsCase):

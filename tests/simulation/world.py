@@ -264,6 +264,7 @@ class World:
         reason: str | None = "it was not looked at"
         while reason is not None:
             if self.clock.seconds() > end_s:
+                self._check_removals()
                 if needs_new_cluster(self):
                     self.note("needs a new cluster", 0)
                     return False
@@ -271,7 +272,17 @@ class World:
             self._supervise()
             self._run_for(0.5)
             reason = unsettled(self)
+        self._check_removals()
         return True
+
+    def _check_removals(self) -> None:
+        """Check that only removed members were told so. Call it when the members have had time to apply their logs.
+
+        A member is told once its removal is committed, but the true history has only the entries that are applied.
+        """
+        for machine in self.machines.values():
+            if machine.removed and machine.member_id not in self.truth.membership.removed:
+                raise Violation(f"{machine.name} was told that it was removed, and it was not")
 
     def _supervise(self) -> None:
         """Start the processes of all members, as systemd would, and switch off the machines of removed ones."""
@@ -279,8 +290,6 @@ class World:
         for machine in self.machines.values():
             if machine.member_id in self.truth.membership.removed:
                 machine.retire()
-            elif machine.removed:
-                raise Violation(f"{machine.name} was told that it was removed, and it was not")
             elif machine.process is None:
                 self.clock.callLater(self.random.random() * 0.4, machine.start)
 
