@@ -17,6 +17,7 @@ from twisted.protocols.policies import WrappingFactory
 from twistedkv.agent.messages import say
 from twistedkv.protocols.sockets.deadpeers import ProbingPort
 from twistedkv.protocols.sockets.descriptors import raise_descriptor_limit
+from twistedkv.protocols.sockets.staleevents import skip_pending_events
 from twistedkv.scheduling.reactor import Reactor
 
 MAX_HTTP_CONNECTIONS: Final = 10_000
@@ -82,6 +83,7 @@ class ListeningService(Service):
         host, number = self.address
         port = ProbingPort(number, self._factory, _BACKLOG, host, self._reactor)
         port.startListening()
+        skip_pending_events(port)
         self._ports.append(port)
         self.address = (host, port.getHost().port)
         super().startService()

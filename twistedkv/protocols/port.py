@@ -42,6 +42,7 @@ from twistedkv.protocols.sockets.descriptors import usable_descriptors
 from twistedkv.protocols.sockets.poller import SUPPORTED, Poller
 from twistedkv.protocols.sockets.readiness import has_input
 from twistedkv.protocols.sockets.sharedport import listen_tcp
+from twistedkv.protocols.sockets.staleevents import skip_pending_events
 from twistedkv.protocols.sockets.transport import DirectTransport, ProtocolFactory
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.detector import TLSDetector
@@ -414,6 +415,7 @@ class HTTPPort:
         factory = self._factory(context, plaintext)
         _remove_stale_socket(path)
         listener: IListeningPort = self.reactor.listenUNIX(path, factory, BACKLOG, mode=0o600)
+        skip_pending_events(listener)
         self._listeners.append(listener)
         return listener
 

@@ -10,6 +10,7 @@ from twistedkv.agent.listening import ListeningService
 from twistedkv.agent.nodes import Node
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.hostcache import look_up_in_thread
+from twistedkv.protocols.sockets.staleevents import skip_pending_events
 from twistedkv.scheduling.reactor import Reactor
 
 
@@ -35,4 +36,5 @@ class DNSService(ListeningService):
         super().startService()
         port = UDPResponder(self._reactor, self.address, self._responder)
         port.startListening()
+        skip_pending_events(port)
         self._ports.append(port)

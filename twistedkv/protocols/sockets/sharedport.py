@@ -21,6 +21,7 @@ from zope.interface import implementer
 
 from twistedkv.config.addresses import is_wildcard
 from twistedkv.protocols.sockets.deadpeers import ProbingPort
+from twistedkv.protocols.sockets.staleevents import skip_pending_events
 from twistedkv.scheduling.reactor import Reactor
 
 MAX_ACCEPTS: Final = 32  # At most this many connections are accepted in one reactor turn.
@@ -98,6 +99,7 @@ def _listen(reactor: Reactor, port: int, factory: ServerFactory, backlog: int, h
     listener = _Port(port, factory, backlog, host, reactor)
     listener.shared = shared
     listener.startListening()
+    skip_pending_events(listener)
     return listener
 
 
