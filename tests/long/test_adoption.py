@@ -8,12 +8,12 @@ from pathlib import Path
 
 from tests.long.managedcase import ManagedCase, Member
 from tests.support.etcd import REFERENCE, V3_7, etcd_binary
-from tests.support.released.program import SecondReleaseProcess
+from tests.support.released.program import Release011Process
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.processes import HANG_S, EtcdProcess, TLSFiles
 
 
-class EarlierMember(Member, SecondReleaseProcess):
+class EarlierMember(Member, Release011Process):
     """A member that runs an earlier release until it is upgraded."""
 
 

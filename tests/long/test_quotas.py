@@ -9,7 +9,7 @@ from tests.support.clients.quotas import list_quotas, set_quota, use_of
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.load.manykeys import VALUE_BYTES, key_of, load_keys
 from tests.support.measurement.pauses import Pauses
-from tests.support.released.program import SecondReleaseProcess
+from tests.support.released.program import Release011Process
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import TwistedkvProcess
 from twistedkv.errors import Code
@@ -65,7 +65,7 @@ class UpgradeTests(ServerCase):
     def test_one_member_after_the_other(self) -> None:
         """The first quota is refused, with the names of the members that are not upgraded yet, and these keep working.
         Afterwards, all members count the keys from before, and enforce the quota."""
-        cluster = self.cluster_of(*[SecondReleaseProcess] * 3)
+        cluster = self.cluster_of(*[Release011Process] * 3)
         cluster.start()
         first, *others = cluster.members
         self.assertEqual(list_quotas(self.client(first)).code, Code.UNIMPLEMENTED)

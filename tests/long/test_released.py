@@ -22,11 +22,11 @@ from tests.support.released.make import CheckedClient, fill_database, fill_log, 
 from tests.support.released.program import (
     EarlierProcess,
     EarlierTkv,
-    FifthReleaseProcess,
-    FourthReleaseProcess,
-    SeventhReleaseProcess,
-    SixthReleaseProcess,
-    ThirdReleaseProcess,
+    Release0150Process,
+    Release080Process,
+    Release100Process,
+    Release110Process,
+    Release120Process,
 )
 from tests.support.security.encryption import OLD, write_keys
 from tests.support.servers.cluster import until
@@ -41,11 +41,11 @@ class EarlierMember(Member, EarlierProcess):
     """A member with its own certificates that runs an earlier release until it is upgraded."""
 
 
-class ThirdReleaseTests(ManagedCase):
+class Release080Tests(ManagedCase):
     """Begins with a running member of the earlier release that has data, and has authentication enabled. The users
     root, alice and thief have a certificate each."""
 
-    release = ThirdReleaseProcess.release
+    release = Release080Process.release
     is_encrypted = False
     has_trust_files = False
 
@@ -243,23 +243,23 @@ class ThirdReleaseTests(ManagedCase):
         self.connect(member).call(pb.PutRequest(key=b"next"))
 
 
-class EncryptedThirdReleaseTests(ThirdReleaseTests):
+class EncryptedRelease080Tests(Release080Tests):
     is_encrypted = True
 
 
-class FourthReleaseTests(ThirdReleaseTests):
-    release = FourthReleaseProcess.release
+class Release0150Tests(Release080Tests):
+    release = Release0150Process.release
     has_trust_files = True
 
 
-class EncryptedFourthReleaseTests(FourthReleaseTests):
+class EncryptedRelease0150Tests(Release0150Tests):
     is_encrypted = True
 
 
-class FifthReleaseTests(FourthReleaseTests):
+class Release100Tests(Release0150Tests):
     """The member also has quotas, and therefore feature level 4."""
 
-    release = FifthReleaseProcess.release
+    release = Release100Process.release
 
     def setUp(self) -> None:
         super().setUp()
@@ -273,14 +273,14 @@ class FifthReleaseTests(FourthReleaseTests):
         self.assertRegex(self.ask(self.admin_files, "quota", "list"), r"alice .*leases .*\b7\b")
 
 
-class EncryptedFifthReleaseTests(FifthReleaseTests):
+class EncryptedRelease100Tests(Release100Tests):
     is_encrypted = True
 
 
-class SixthReleaseTests(FifthReleaseTests):
+class Release110Tests(Release100Tests):
     """The release also stores the position of its last compaction, and the services of Consul's clients."""
 
-    release = SixthReleaseProcess.release
+    release = Release110Process.release
 
     def test_compaction_deletes_rows_that_the_earlier_release_kept(self) -> None:
         self.old.upgrade()
@@ -334,14 +334,14 @@ class SixthReleaseTests(FifthReleaseTests):
         return services, {name: (check["Type"], check["Notes"]) for name, check in checks.items()}
 
 
-class EncryptedSixthReleaseTests(SixthReleaseTests):
+class EncryptedRelease110Tests(Release110Tests):
     is_encrypted = True
 
 
-class SeventhReleaseTests(SixthReleaseTests):
+class Release120Tests(Release110Tests):
     """The release's agents also store their nodes, the status of TTL checks, and flags, sessions and locks."""
 
-    release = SeventhReleaseProcess.release
+    release = Release120Process.release
 
     def test_keeps_the_node_of_a_dead_earlier_agent_until_it_returns(self) -> None:
         """Two instances share an address, have texts with line breaks, and keep the status of their TTL checks."""
@@ -400,5 +400,5 @@ class SeventhReleaseTests(SixthReleaseTests):
             self.assertTrue(self.put(port, f"kv/app/plain?acquire={other}"))
 
 
-class EncryptedSeventhReleaseTests(SeventhReleaseTests):
+class EncryptedRelease120Tests(Release120Tests):
     is_encrypted = True

@@ -10,7 +10,7 @@ from random import Random
 from tests.long import scaled
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.load.chaos import OPTIONS, Chaos
-from tests.support.released.program import EarlierProcess, SecondReleaseProcess
+from tests.support.released.program import EarlierProcess, Release011Process
 from tests.support.servers.cluster import Make, until
 from tests.support.servers.processes import (
     Etcd37Process,
@@ -153,7 +153,7 @@ class OtherClusterTests(ReplicaCase, CommandCase):
 
     def test_second_release(self) -> None:
         """See :meth:`check_replica_of`."""
-        self.check_replica_of(SecondReleaseProcess)
+        self.check_replica_of(Release011Process)
 
     def test_two_replicas_of_etcd(self) -> None:
         """The second replica learns from a snapshot of etcd that the first is one. etcd stops asking our leader to

@@ -8,12 +8,12 @@ from tests.support.load.writing import Writer, missing
 from tests.support.released.make import put_v2, request_v2
 from tests.support.released.program import (
     EarlierProcess,
-    FifthReleaseProcess,
-    FourthReleaseProcess,
-    SecondReleaseProcess,
-    SeventhReleaseProcess,
-    SixthReleaseProcess,
-    ThirdReleaseProcess,
+    Release011Process,
+    Release0150Process,
+    Release080Process,
+    Release100Process,
+    Release110Process,
+    Release120Process,
 )
 from tests.support.servers.processes import HANG_S, ServerProcess
 from twistedkv import __version__
@@ -78,25 +78,25 @@ class UpgradeTests(CommandCase):
         return {node["key"]: node["value"] for node in request_v2(member, "?quorum=true")["node"]["nodes"]}
 
 
-class SecondReleaseUpgradeTests(UpgradeTests):
-    earlier = SecondReleaseProcess
+class Release011UpgradeTests(UpgradeTests):
+    earlier = Release011Process
 
 
-class ThirdReleaseUpgradeTests(UpgradeTests):
-    earlier = ThirdReleaseProcess
+class Release080UpgradeTests(UpgradeTests):
+    earlier = Release080Process
 
 
-class FourthReleaseUpgradeTests(UpgradeTests):
-    earlier = FourthReleaseProcess
+class Release0150UpgradeTests(UpgradeTests):
+    earlier = Release0150Process
 
 
-class FifthReleaseUpgradeTests(UpgradeTests):
-    earlier = FifthReleaseProcess
+class Release100UpgradeTests(UpgradeTests):
+    earlier = Release100Process
 
 
-class SixthReleaseUpgradeTests(UpgradeTests):
-    earlier = SixthReleaseProcess
+class Release110UpgradeTests(UpgradeTests):
+    earlier = Release110Process
 
 
-class SeventhReleaseUpgradeTests(UpgradeTests):
-    earlier = SeventhReleaseProcess
+class Release120UpgradeTests(UpgradeTests):
+    earlier = Release120Process

@@ -61,37 +61,37 @@ class EarlierProcess(TwistedkvProcess):
         )
 
 
-class SecondReleaseProcess(EarlierProcess):
+class Release011Process(EarlierProcess):
     """A member that runs 0.1.1 until :meth:`upgrade`."""
 
     release = "0.1.1"
 
 
-class ThirdReleaseProcess(EarlierProcess):
+class Release080Process(EarlierProcess):
     """A member that runs 0.8.0 until :meth:`upgrade`. It has encryption, changes in backups, and revocations."""
 
     release = "0.8.0"
 
 
-class FourthReleaseProcess(EarlierProcess):
+class Release0150Process(EarlierProcess):
     """A member that runs 0.15.0 until :meth:`upgrade`. Its backups also have trust files."""
 
     release = "0.15.0"
 
 
-class FifthReleaseProcess(EarlierProcess):
+class Release100Process(EarlierProcess):
     """A member that runs 1.0.0 until :meth:`upgrade`. It also has quotas."""
 
     release = "1.0.0"
 
 
-class SixthReleaseProcess(EarlierProcess):
+class Release110Process(EarlierProcess):
     """A member that runs 1.1.0 until :meth:`upgrade`. Its database also has the position of the last compaction."""
 
     release = "1.1.0"
 
 
-class SeventhReleaseProcess(EarlierProcess):
+class Release120Process(EarlierProcess):
     """A member that runs 1.2.0 until :meth:`upgrade`. Its agents also store nodes, flags, sessions and locks."""
 
     release = "1.2.0"
