@@ -18,6 +18,7 @@ from bench.etcd import TwoPortEtcdProcess
 from bench.headline.delays import delay_packets, delay_syncs
 from bench.headline.generators import KEY, VALUE, LoadFailed
 from tests.support.clients.v3 import GrpcioClient
+from tests.support.released.program import PROCESSES
 from tests.support.security.pki import ensure_certificates
 from tests.support.servers.cluster import ClusterOfProcesses
 from tests.support.servers.network import Machine
@@ -59,6 +60,7 @@ SERVERS: Final = {
         Server("twistedkv", TwistedkvProcess),
         Server("encryption", TwistedkvProcess, (_encryption,)),
         Server("shipping", TwistedkvProcess, (_shipping,)),
+        *(Server(release, kind) for release, kind in PROCESSES.items()),
     )
 }
 
@@ -83,7 +85,7 @@ class Cluster(ClusterOfProcesses):
         self._machines = [Machine(number + 1) for number in range(setup.members)] if setup.round_trip_ms else []
         ensure_certificates(directory / "pki", [machine.address for machine in self._machines])
         options = set(server.options)
-        if setup.is_production and server.kind is TwistedkvProcess:
+        if setup.is_production and issubclass(server.kind, TwistedkvProcess):
             options |= {_encryption, _shipping}
         kinds = [partial(self._make_member, server.kind)] * setup.members
         super().__init__(directory, kinds, [_QUOTA, *(option(directory) for option in options)])

@@ -97,6 +97,9 @@ class Release120Process(EarlierProcess):
     release = "1.2.0"
 
 
+PROCESSES: Final = {kind.release: kind for kind in (EarlierProcess, *EarlierProcess.__subclasses__())}
+
+
 @dataclass(frozen=True, slots=True)
 class EarlierTkv:
     """The ``tkv`` of an earlier release, for :func:`tests.support.clients.programs.run`."""
