@@ -198,10 +198,19 @@ ten-million: .venv/.dev ## Start a member with ten million keys on each storage,
 takeover: .venv/.dev etcd ## Replace a stopped etcd cluster that has a million keys, in less than a minute.
 	$(PY) -m bench.takeover
 
-bench-headline: .venv/.dev etcd ## Compare latency, failover and throughput with etcd, and draw README's chart, in under 30 minutes. Needs root.
-	$(PY) -m bench.headline --chart=docs/images/performance.svg
+bench-headline: .venv/.dev etcd ## Compare latency, failover, restarts and throughput with etcd, and draw README's chart, in about an hour. Needs root.
+	rm -rf build/headline
+	$(PY) -m bench.headline --results=build/headline
+	$(PY) -m bench.headline --results=build/headline --pairs=3 --tables slow-leader
+	$(PY) -m bench.headline --results=build/headline --pairs=3 --summary --chart=docs/images/performance.svg
+
+bench-release: .venv/.dev etcd ## Compare the throughput of each storage and of a cluster with that of a release, such as BASELINE=1.2.0.
+	$(PY) -m tests.support.released.program
+	$(PY) -m bench.storages --baseline=$(BASELINE) --passes=5
+	$(PY) -m bench.headline --baseline=$(BASELINE) --tables follower
 
 bench: bench-headline bench-fleet ## Compare a member with etcd, also under Kubernetes, the storages with each other, and the clients with their peers. Needs root, h2load and valgrind.
+	$(PY) -m bench.headline --tables writer
 	$(PY) -m bench.lightload
 	for feature in encryption shipping; do $(PY) -m bench.headline --baseline=twistedkv --candidate=$$feature \
 		--tables=saturated --seconds=10 || exit; done

@@ -8,23 +8,40 @@ standard error. Tables whose members are apart need root, to create network name
 from __future__ import annotations
 
 import argparse
+import shelve
 import sys
-from collections.abc import Sequence
+from collections.abc import MutableMapping, Sequence
+from contextlib import nullcontext
 from itertools import product
 from pathlib import Path
 
 from bench.headline.clusters import SERVERS, Server
 from bench.headline.report import Pairs, Results, as_markdown, cell, chart
-from bench.headline.tables import DEFAULT_TABLES, TABLES, Table
+from bench.headline.tables import DEFAULT_TABLES, SUMMARY, TABLES, Table
 from bench.report import machine
 from tests.support.servers.network import can_create_namespaces, run_in_new_network
 
 
-def measure(tables: Sequence[Table], baseline: Server, candidate: Server, seconds: float, pairs: int) -> Results:
-    """Run all experiments, and then all again, so that a bad minute of the machine does not spoil all pairs of one."""
+def measure(
+    tables: Sequence[Table],
+    baseline: Server,
+    candidate: Server,
+    seconds: float,
+    pairs: int,
+    saved: MutableMapping[str, Pairs],
+) -> Results:
+    """Run all experiments, and then all again, so that a bad minute of the machine does not spoil all pairs of one.
+
+    Args:
+        saved: gets each finished pair. The pairs that it has already are not measured again.
+    """
     rows = [(table, title, experiment) for table in tables for title, experiment in table.rows.items()]
-    results = {experiment: Pairs() for _, _, experiment in rows}  # Several tables can show the same experiment.
+    # Several tables can show the same experiment.
+    keys = {experiment: repr((baseline.name, candidate.name, seconds, experiment)) for _, _, experiment in rows}
+    results = {experiment: saved.get(key, Pairs()) for experiment, key in keys.items()}
     for turn, experiment in product(range(pairs), results):
+        if turn < len(results[experiment].baseline):
+            continue
         sides = [(baseline, results[experiment].baseline), (candidate, results[experiment].candidate)]
         for server, runs in reversed(sides) if turn % 2 else sides:
             if experiment.setup.round_trip_ms:
@@ -35,33 +52,41 @@ def measure(tables: Sequence[Table], baseline: Server, candidate: Server, second
                 if shown == experiment:
                     figure = f"{cell(table.compared, runs[-1:])} {table.compared.title}"
                     sys.stderr.write(f"pair {turn + 1} of {pairs}: {table.title}: {title}: {server.name} {figure}\n")
+        saved[keys[experiment]] = results[experiment]
     return results
 
 
 def main(arguments: list[str]) -> int:
     """Run the measurements and print the tables; the exit status."""
     parser = argparse.ArgumentParser(prog="python -m bench.headline", description=__doc__)
-    parser.add_argument("--tables", nargs="+", choices=TABLES, default=DEFAULT_TABLES, help="default: %(default)s")
+    selection = parser.add_mutually_exclusive_group()
+    selection.add_argument("--summary", action="store_true", help="choose the rows of README's chart")
+    selection.add_argument("--tables", nargs="+", choices=TABLES, default=DEFAULT_TABLES, help="default: %(default)s")
     parser.add_argument("--baseline", choices=SERVERS, default="etcd")
     parser.add_argument("--candidate", choices=SERVERS, default="twistedkv")
     parser.add_argument("--seconds", type=float, default=4.0, help="of load in each run, at least")
     parser.add_argument("--pairs", type=int, default=5, help="of runs for each row")
     parser.add_argument("--chart", type=Path, help="draw the tables into this SVG file")
+    parser.add_argument("--results", type=Path, help="keep the runs in this directory, and reuse those that it has")
     chosen = parser.parse_args(arguments)
     if not (chosen.seconds > 0 and chosen.pairs > 0):
         parser.error("--seconds and --pairs must be above 0")
     if chosen.chart and not chosen.chart.parent.is_dir():
         parser.error(f"--chart: there is no directory {chosen.chart.parent}")
-    distant = [name for name in chosen.tables if any(row.setup.round_trip_ms for row in TABLES[name].rows.values())]
+    tables = SUMMARY if chosen.summary else [TABLES[name] for name in chosen.tables]
+    distant = [table.title for table in tables if any(row.setup.round_trip_ms for row in table.rows.values())]
     if distant and not can_create_namespaces():
-        parser.error(f"these tables need root, to create network namespaces: {', '.join(distant)}")
-    tables = [TABLES[name] for name in chosen.tables]
-    results = measure(tables, SERVERS[chosen.baseline], SERVERS[chosen.candidate], chosen.seconds, chosen.pairs)
+        parser.error(f"these tables need root, to create network namespaces: {'; '.join(distant)}")
+    if chosen.results:
+        chosen.results.mkdir(parents=True, exist_ok=True)
+    baseline, candidate = SERVERS[chosen.baseline], SERVERS[chosen.candidate]
+    with shelve.open(chosen.results / "pairs") if chosen.results else nullcontext({}) as saved:
+        results = measure(tables, baseline, candidate, chosen.seconds, chosen.pairs, saved)
     for table in tables:
         sys.stdout.write(f"{as_markdown(table, results)}\n\n")
     sys.stdout.write(
-        f"Each cell has {chosen.baseline} / {chosen.candidate}, from the median one of {chosen.pairs} pairs of runs. "
-        f"Each load lasts at least {chosen.seconds:g} s. {machine()}.\n"
+        f"Each cell has {chosen.baseline} / {chosen.candidate}, from the median one of at least {chosen.pairs} "
+        f"pairs of runs. Each load lasts at least {chosen.seconds:g} s. {machine()}.\n"
     )
     if chosen.chart:
         chosen.chart.write_text(chart(tables, results, (chosen.baseline, chosen.candidate), machine()))

@@ -83,6 +83,7 @@ class Generator(Protocol):
         """
 
 
+@dataclass(frozen=True)
 class H2load:
     """Sends the same request again and again, and needs little CPU time for that. It has no client certificate."""
 
@@ -109,6 +110,7 @@ class H2load:
         return read_h2load(report, response, seconds)
 
 
+@dataclass(frozen=True)
 class EtcdBenchmark:
     """Uses etcd's client, as real programs do. That can take more CPU time than the server does."""
 

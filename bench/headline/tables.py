@@ -9,7 +9,7 @@ from typing import Any, Final
 from bench.headline.clusters import Setup
 from bench.headline.failover import CLIENTS, Failover
 from bench.headline.fleet import RollingRestart, Storm
-from bench.headline.generators import H2load, Load, Method
+from bench.headline.generators import EtcdBenchmark, H2load, Load, Method
 from bench.headline.runs import LoadTest
 from bench.headline.slowleader import SETTLING_S, SlowLeader
 
@@ -35,8 +35,13 @@ class Table:
     compared: Column  # This figure has a ratio, and is in the chart.
     details: Sequence[Column] = ()
 
+    def only(self, *titles: str) -> Table:
+        """The table with only these rows."""
+        return replace(self, rows={title: self.rows[title] for title in titles})
+
 
 _SINGLE: Final = Setup(members=1)
+_OPEN: Final = Setup(members=3, demands_certificate=False)  # h2load has no client certificate.
 _LOCAL: Final = Setup(members=3, is_production=True)
 _NEAR: Final = replace(_LOCAL, round_trip_ms=2)
 _ZONES: Final = replace(_NEAR, sync_ms=3)
@@ -127,6 +132,19 @@ TABLES: Final = {
         Column("lost leases", lambda restart: restart.lost_leases, ",d"),
         (Column("share of a core at rest", lambda restart: restart.share_at_rest, ".0%"),),
     ),
+    "writer": Table(
+        "One writer through a follower, without users, encryption and backups",
+        {
+            f"{generator.name}, {where}": LoadTest(setup, Load(Method.PUT, 1), at_follower=True, generator=generator)
+            for generator, where, setup in (
+                (EtcdBenchmark(), "on one machine", _OPEN),
+                (H2load(), "on one machine", _OPEN),
+                (H2load(), "2 ms apart, syncs of 3 ms", replace(_OPEN, round_trip_ms=2, sync_ms=3)),
+            )
+        },
+        _RATE,
+        _COSTS,
+    ),
     "saturated": Table(
         "One member under h2load",
         {
@@ -138,4 +156,14 @@ TABLES: Final = {
         _COSTS,
     ),
 }
-DEFAULT_TABLES: Final = [name for name in TABLES if name not in ("slow-leader", "storm", "restart", "saturated")]
+DEFAULT_TABLES: Final = ("reads", "outage", "errors", "zones", "follower", "single")
+
+# The rows of README's chart. All have three members with mutual TLS and a user.
+SUMMARY: Final = (
+    TABLES["reads"].only("At the leader, 40 clients", "At a follower, 40 clients"),
+    TABLES["outage"],
+    TABLES["slow-leader"].only("The leader runs for 30 ms of every 300", "The leader is 90 ms from the others"),
+    TABLES["restart"].only("3,000 clients, with a user"),
+    TABLES["zones"],
+    TABLES["follower"].only("Put, 50 clients", "Range, 50 clients", "Put, 1 client"),
+)

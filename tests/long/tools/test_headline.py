@@ -47,6 +47,18 @@ class HeadlineTests(SynchronousTestCase):
             self.assertApproximates(float(ratio), ours / theirs, 0.05)
             self.assertEqual(texts[texts.index(title) + 1 :][:2], rates)
 
+    def test_saved_pairs_are_reused(self) -> None:
+        """Only missing pairs are measured. Those of another baseline, here an earlier release, do not count."""
+        command = [sys.executable, "-m", "bench.headline", "--tables=saturated", "--seconds=0.5"]
+        command.append(f"--results={Path(self.mktemp()).absolute()}")
+        for options, measured in (
+            (["--pairs=1"], ["1", "1"]),
+            (["--pairs=2"], ["2", "2"]),
+            (["--pairs=1", "--baseline=1.2.0"], ["1", "1"]),
+        ):
+            done = subprocess.run([*command, *options], cwd=ROOT, capture_output=True, text=True, check=False)
+            self.assertEqual((done.returncode, re.findall(r"(?m)^pair (\d)", done.stderr)), (0, measured), done.stderr)
+
     def test_light_load(self) -> None:
         """Each rate has a row, and reads cost both servers more than being idle."""
         command = [sys.executable, "-m", "bench.lightload", "--seconds=2", "--pairs=1"]
