@@ -106,7 +106,7 @@ check-console: tools/console/node_modules ## Check style and types of the consol
 test-components: .venv/.dev .venv/.protoc install-programs ## Run the gate's tests with etcd, PostgreSQL, MariaDB, Chromium, S3, Consul, the proxies and Helm.
 	$(TIER) $(COMPONENT_TESTS)
 
-test-all: ## Run all checks and tests except test-long, test-install, test-kubernetes and test-applications, in about 35 minutes.
+test-all: ## Run all checks and tests except test-long, test-install, test-kubernetes and test-applications, in one to two hours.
 	@$(BASE_PY) -m tools.ci --keep-going install-tools install-programs check check-console test test-slow coverage \
 		test-lowest test-system test-postgresql test-mysql test-console test-compat test-production compiled instructions \
 		bench-worst-cases

@@ -6,18 +6,24 @@
 from __future__ import annotations
 
 import argparse
+import os
 import re
 import shlex
 import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 TRIAL: Final = (".venv/bin/python", "-m", "twisted.trial")
-MAX_RETRIED: Final = 5  # More failed tests than this are not a coincidence.
+# The only tests that --retry repeats, by module, class or ID. The reason must lie outside the product: an occasional
+# failure of a cluster, a standby or a lock may be a race.
+RETRIED: Final = {
+    "tests.console.test_tree": "Chromium can crash, or miss Playwright's timeout, while other tests load the machine.",
+}
+MAX_RETRIED: Final = 2  # More failed tests than this are not a coincidence.
 _MAX_LISTED: Final = 6  # With this limit, the summary of a failed step fits into 30 lines.
 _MAX_ERROR_CHARS: Final = 200
 
@@ -94,15 +100,19 @@ def run_command(command: Sequence[str]) -> Run:
 def run_steps(
     targets: Sequence[str],
     *,
-    retried: str | None = None,
+    retried: Collection[str] = (),
     keep_going: bool = False,
     run: Callable[[Sequence[str]], Run] = run_command,
 ) -> list[Step]:
-    """Run the targets in order, up to the first that fails. The failed tests of ``retried`` get a second run."""
+    """Run the targets in order, up to the first that fails.
+
+    A step's failed tests get a second run if they are few, and all are in ``retried``.
+    """
     steps = []
     for target in targets:
         first, retry = run(["make", "--no-print-directory", target]), None
-        if target == retried and 0 < len(first.failures) <= MAX_RETRIED:
+        are_listed = all(any(f"{test}.".startswith(f"{name}.") for name in retried) for test in first.failures)
+        if are_listed and 0 < len(first.failures) <= MAX_RETRIED:
             # As in the first run, the tests get a worker process. The first run's logs are kept.
             retry = run([*TRIAL, "--jobs=1", "--temp-directory=_trial_temp_retry", *first.failures])
         steps.append(Step(target, first, retry))
@@ -111,19 +121,22 @@ def run_steps(
     return steps
 
 
-def summary(steps: Sequence[Step]) -> list[str]:
+def summary(steps: Sequence[Step], *, is_on_github: bool = False) -> list[str]:
     """The last lines of the output. A step that has failed without a failed test counts as one failure."""
     lines = []
     counts: Counter[str] = Counter()
     for step in steps:
         counts += step.first.counts + (step.retry.counts if step.retry else Counter())
         for test, traceback in step.flaky.items():
-            lines += [*traceback.splitlines(), f"FLAKY: {test} failed as shown above, and passed when repeated.", ""]
+            text = f"FLAKY: {test} failed as shown above, and passed when repeated."
+            lines += [*traceback.splitlines(), f"::warning::{text}" if is_on_github else text, ""]
     failed = [step for step in steps if step.has_failed]
     for step in failed:
         lines += _failure_lines(step)
     failures = sum(len(step.last.failures) or 1 for step in failed)
-    return [*lines, f"{counts['successes']} passed, {failures} failed, {counts['skips']} skipped"]
+    flaky = [test for step in steps for test in step.flaky]
+    totals = f"{counts['successes'] - len(flaky)} passed, {failures} failed, {counts['skips']} skipped"
+    return [*lines, f"{totals}, {len(flaky)} flaky: {', '.join(flaky)}" if flaky else totals]
 
 
 def _failure_lines(step: Step) -> list[str]:
@@ -150,11 +163,11 @@ def _error_of(traceback: str) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tools.ci", description=__doc__)
     parser.add_argument("--keep-going", action="store_true", help="run the remaining steps after one has failed")
-    parser.add_argument("--retry", metavar="TARGET", help="repeat the failed tests of this step once")
+    parser.add_argument("--retry", action="store_true", help="repeat a failed test once if it is listed in RETRIED")
     parser.add_argument("targets", nargs="+")
     options = parser.parse_args()
-    steps = run_steps(options.targets, retried=options.retry, keep_going=options.keep_going)
-    print("", *summary(steps), sep="\n")
+    steps = run_steps(options.targets, retried=RETRIED if options.retry else (), keep_going=options.keep_going)
+    print("", *summary(steps, is_on_github=os.environ.get("GITHUB_ACTIONS") == "true"), sep="\n")
     return int(any(step.has_failed for step in steps))
 
 

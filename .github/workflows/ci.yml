@@ -1,4 +1,5 @@
-# Runs the CI gate on GitHub Actions. This workflow has been checked with actionlint, but has not run yet.
+# Runs the CI gate, and `make test` on each supported Python.
+# This workflow has been checked with actionlint, but has not run yet.
 name: CI
 
 on:
@@ -8,7 +9,7 @@ on:
   workflow_call:
     inputs:
       newest-dependencies:
-        description: Test with the newest Python packages instead of those in constraints/.
+        description: Run all tests, with the newest Python packages instead of those in constraints/.
         type: boolean
         default: false
 
@@ -20,9 +21,34 @@ defaults:
     shell: bash
 
 jobs:
+  test: # as in the README: an ordinary user with only Python and make
+    if: ${{ !inputs.newest-dependencies }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.12", "3.13", "3.14", "3.x"] # 3.x is the newest release.
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+          check-latest: true
+      - run: make test PYTHON=python
+      - name: Keep the logs of the tests
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-${{ matrix.python }}
+          path: _trial_temp*/**/*.log
+          retention-days: 14
+
   gate:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: ${{ inputs.newest-dependencies && 240 || 90 }}
     container:
       image: debian:12 # .ci/run installs Debian's packages, for which it must run as root.
       # Some tests leave orphaned processes, which process 1 has to reap. The simulation keeps its files in /dev/shm.
@@ -52,6 +78,13 @@ jobs:
           make lock
           git diff constraints
       - run: bash .ci/run
-      - name: Test with the database servers
+      - name: Run the other tests
         if: ${{ !cancelled() && inputs.newest-dependencies }}
-        run: python3 -m tools.ci --keep-going test-mysql test-postgresql
+        run: make test-all
+      - name: Keep the logs of the tests
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-gate
+          path: _trial_temp*/**/*.log
+          retention-days: 14

@@ -67,7 +67,7 @@ class StepTests(SynchronousTestCase):
     def test_many_failures(self):
         """The summary fits into 30 lines, and has the errors and a command. So many tests are not repeated."""
         tests = [f"tests.test_{number}" for number in range(20 * MAX_RETRIED)]
-        lines = self.summary_of(["a"], trial(3, tests, skipped=1), retried="a")
+        lines = self.summary_of(["a"], trial(3, tests, skipped=1), retried=["tests"])
         self.assertLess(len(lines), 30)
         self.assertIn("      builtins.AssertionError: 1 != 2", lines)
         self.assertIn("-m twisted.trial tests.test_0 ", lines[-3])
@@ -75,22 +75,24 @@ class StepTests(SynchronousTestCase):
 
     def test_flaky_test_passes_and_is_shown(self):
         """A test that succeeds when it is repeated passes, and is shown with its first traceback."""
-        lines = self.summary_of(["a"], trial(3, ["tests.x"], message="at first"), trial(1), retried="a")
+        lines = self.summary_of(["a"], trial(3, ["tests.x"], message="at first"), trial(1), retried=["tests"])
         self.assertEqual((self.commands[1][-1], self.steps[0].has_failed), ("tests.x", False))
         self.assertRegex("\n".join(lines), r"(?s)Traceback.*at first\nFLAKY: tests.x ")
-        self.assertEqual(lines[-1], "4 passed, 0 failed, 0 skipped")
+        self.assertEqual(lines[-1], "3 passed, 0 failed, 0 skipped, 1 flaky: tests.x")
+        self.assertRegex("\n".join(summary(self.steps, is_on_github=True)), r"(?m)^::warning::.*tests.x")
 
     def test_second_failure(self):
         """A test is repeated only once."""
         runs = trial(3, ["tests.x", "tests.y"]), trial(1, ["tests.y"])
-        lines = self.summary_of(["a", "b"], *runs, retried="a")
+        lines = self.summary_of(["a", "b"], *runs, retried=["tests"])
         self.assertEqual((list(self.steps[0].flaky), self.steps[0].has_failed), (["tests.x"], True))
-        self.assertEqual(lines[-1], "4 passed, 1 failed, 0 skipped")
+        self.assertEqual(lines[-1], "3 passed, 1 failed, 0 skipped, 1 flaky: tests.x")
 
-    def test_other_steps_are_not_repeated(self):
-        """A step is repeated only if it is marked for that and has a failed test."""
-        self.summary_of(["test", "a"], trial(3, ["tests.x"]), Run(2, "crashed\n"), retried="a", keep_going=True)
-        self.assertEqual([step.has_failed for step in self.steps], [True, True])
+    def test_other_tests_are_not_repeated(self):
+        """A step fails at once if a failed test is not listed, even beside a listed one, or if no test has failed."""
+        for run in (trial(3, ["tests.xy"]), trial(3, ["tests.x.A.test", "tests.y"]), Run(2, "crashed\n")):
+            self.summary_of(["a"], run, retried=["tests.x"])
+            self.assertEqual((self.steps[0].has_failed, self.steps[0].retry), (True, None))
 
     def test_both_streams_of_a_command_are_kept(self):
         """Both output streams of a real command are shown and kept, even if they are not UTF-8."""
