@@ -90,7 +90,8 @@ class HashTests(SynchronousTestCase):
     def test_nobody_is_in_the_majority(self) -> None:
         """Without a majority, nobody can say which member to replace."""
         (finding,) = self.judged([of(1), of(2)])
-        self.assertIn("find out which are correct", finding.advice)
+        self.assertEqual(finding.level, Severity.PROBLEM)
+        self.assertNotRegex(finding.advice, r"\b[am][12]\b")  # neither a member's ID nor its name
 
     def test_a_revision_is_missing(self) -> None:
         """A member that has refused the last write has the same hash as the others at its own revision."""

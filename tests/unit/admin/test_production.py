@@ -91,8 +91,11 @@ class ProductionTests(SynchronousTestCase):
     def test_no_metrics(self):
         """Without metrics, nothing is called good that they would show."""
         members = [replace(ready(number), probe=None) for number in (1, 2, 3)]
-        findings = check_production(ClusterFacts(_NOW, members), has_users=True)
-        self.assertEqual([each.level for each in findings], [Severity.WARNING, Severity.OK, Severity.OK])
+        unchecked, *checked = check_production(ClusterFacts(_NOW, members), has_users=True)
+        with_metrics = check_production(ClusterFacts(_NOW, [ready(1), ready(2), ready(3)]), has_users=True)
+        by_topic = dict(zip(_TOPICS, with_metrics, strict=True))
+        self.assertEqual(checked, [by_topic["users"], by_topic["redundancy"]])
+        self.assertEqual(unchecked.level, Severity.WARNING)
 
 
 class ExposureTests(SynchronousTestCase):

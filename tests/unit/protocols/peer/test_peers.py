@@ -22,6 +22,7 @@ from tests.support.selection import slow
 from tests.unit.protocols.peer.network import APPEND, HEARTBEAT, VOTE, NetworkCase, append, snapshot
 from twistedkv.protocols.http1.bodies import chunk
 from twistedkv.protocols.peer import context, pipeline, streams
+from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.protocols.peer.msgappv2 import MessageEncoder, StreamKind
 from twistedkv.protocols.peer.peers import MAX_REMOTES
 from twistedkv.protocols.peer.pipeline import MAX_QUEUED
@@ -95,7 +96,20 @@ class StreamTests(NetworkCase):
         self.assertTrue(all(abs(drift_s) < 0.2 for _, _, drift_s in trips))
         self.assertEqual((self.first.messages, self.second.messages), ([], []))
         self.assertEqual(self.one.active_since(2), 0.0)
-        self.assertEqual(self.one.version(2), (3, 5, True, False, *[True] * 3, 0, True, True))
+
+    def test_version_and_features_are_reported(self) -> None:
+        self.network.introduce()
+        expected = PeerVersion(
+            major=3,
+            minor=5,
+            is_ours=True,
+            batches_leases=True,
+            has_fast_reads=True,
+            has_bound_proposals=True,
+            has_separate_proposals=True,
+            has_voter_reports=True,
+        )
+        self.assertEqual(self.one.version(2), expected)
 
     def test_error_at_the_loss_of_a_stream(self) -> None:
         """The stream is opened again, even if reporting its loss has failed."""
