@@ -7,13 +7,23 @@ from typing import Literal, NamedTuple
 
 from twistedkv.admin.facts import MemberFacts, count_votes
 from twistedkv.admin.servers import ALARM
+from twistedkv.errors import AuthFailedError, KVError, UserEmptyError
 
 
 class ClusterHealth(NamedTuple):
     """The cluster's health as one word for the header of the page, and the reason for it."""
 
-    state: Literal["healthy", "degraded", "no quorum", "alarm", "unreachable"]
+    state: Literal["healthy", "degraded", "no quorum", "alarm", "unreachable", "not signed in"]
     text: str
+
+
+def health_after(error: KVError) -> ClusterHealth:
+    """The health of a cluster that has not even listed its members."""
+    if isinstance(error, UserEmptyError):
+        return ClusterHealth("not signed in", "The cluster requires a user. Start the console again with --user NAME.")
+    if isinstance(error, AuthFailedError):
+        return ClusterHealth("not signed in", "The cluster does not accept this user name and password.")
+    return ClusterHealth("unreachable", error.text)
 
 
 def health_of(members: Sequence[MemberFacts]) -> ClusterHealth:

@@ -24,7 +24,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.fanout import ask_all
 from twistedkv.client.transport.retry import SERVER_FAILED
-from twistedkv.console.health import ClusterHealth, alarms_of, health_of
+from twistedkv.console.health import alarms_of, health_after, health_of
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.scheduling.deferreds import DeferredGroup
@@ -248,7 +248,7 @@ class ClusterMonitor:
                 self._is_refused = any(member.refuses for member in members)
         except KVError as error:
             self._is_signed_out = error.code not in SERVER_FAILED
-            self._state = self._state | {"health": ClusterHealth("unreachable", error.text)._asdict()}
+            self._state = self._state | {"health": health_after(error)._asdict()}
             return {}
         self._is_signed_out = False
         now_s = self._channel.reactor.seconds()

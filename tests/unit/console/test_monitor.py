@@ -238,6 +238,17 @@ class MonitorTests(SynchronousTestCase):
         self.successResultOf(Deferred.fromCoroutine(states.aclose()))
         self.assertEqual(channel.reactor.getDelayedCalls(), [])
 
+    def test_refused_user_is_not_an_outage(self) -> None:
+        for error, state in (
+            (UserEmptyError(), "not signed in"),
+            (AuthFailedError(), "not signed in"),
+            (NoLeaderError(), "unreachable"),
+        ):
+            channel = UnreachableChannel()
+            channel.error = error
+            answer = self.successResultOf(Deferred.fromCoroutine(ClusterMonitor(channel).health()))
+            self.assertEqual(answer["health"]["state"], state)
+
     def test_refusing_member(self) -> None:
         """A member that does not know the user is not asked again for the header, which would fill its audit log."""
 

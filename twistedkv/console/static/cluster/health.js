@@ -14,6 +14,7 @@ export const LEVELS = {
   "no quorum": "danger",
   alarm: "danger",
   unreachable: "danger",
+  "not signed in": "warning",
 };
 
 /** @type {{health?: server.Health, members: string[]}} */

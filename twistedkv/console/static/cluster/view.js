@@ -85,7 +85,7 @@ export function View() {
   const hashed = members.filter((member) => member.size !== undefined && (member.isReplica || !member.isLearner));
   return html`<div class="cluster">
     <div role="status"><h1 class="summary ${LEVELS[state]}">${text}</h1></div>
-    ${state === "unreachable" && html`<p>This is the last known state:</p>`}
+    ${["unreachable", "not signed in"].includes(state) && html`<p>This is the last known state:</p>`}
     <${Alarms} cluster=${cluster} canChange=${rights?.canChange} />
     <div class="toolbar">
       <h2>${icon("server")}Members</h2>

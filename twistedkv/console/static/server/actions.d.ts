@@ -234,7 +234,10 @@ declare namespace server {
   type Finding = { level: "problem" | "warning" | "ok"; text: string; advice?: string };
   type Alarm = { member: string; alarm: string };
   type Votes = { voters: number; up: number; quorum: number };
-  type Health = { state: "healthy" | "degraded" | "no quorum" | "alarm" | "unreachable"; text: string };
+  type Health = {
+    state: "healthy" | "degraded" | "no quorum" | "alarm" | "unreachable" | "not signed in";
+    text: string;
+  };
   type Standby = { url: string; state: string };
   type Cluster = { health: Health; votes: Votes; alarms: Alarm[]; members: Member[]; standbys: Standby[] };
   type Protection = {
