@@ -12,11 +12,12 @@ from twistedkv.keyspace.printable import printable
 
 _MAX_NAMED: Final = 20  # A warning names this many keys, and counts the others.
 
-_QUOTES: Final = "quotes are not stored, so mirror_settings needs the type str for"
-_SPELLING: Final = "mirror_settings reads a value that is not JSON as a string, so it needs a declared type for"
-_TRIMMED: Final = "mirror_settings removes the final line breaks or the byte order mark of"
-_INDEXES: Final = "names that count from 0 are stored like a list, so mirror_settings needs the type dict for"
-_SLASHES: Final = "a slash separates names, so mirror_settings may not restore the name of"
+_READER: Final = "the Python client's settings loader (mirror_settings)"
+_QUOTES: Final = f"quotes are not stored, so {_READER} needs the type str for"
+_SPELLING: Final = f"{_READER} reads a value that is not JSON as a string, so it needs a declared type for"
+_TRIMMED: Final = f"{_READER} removes the final line breaks or the byte order mark of"
+_INDEXES: Final = f"names that count from 0 are stored like a list, so {_READER} needs the type dict for"
+_SLASHES: Final = f"a slash separates names, so {_READER} may not restore the name of"
 
 
 class ImportLosses:
