@@ -1,5 +1,6 @@
 # Three members on one machine, for development and for trying failover. To start and use them:
 #
+#     echo AUTO_COMPACTION_THRESHOLD=80 >> contrib/.env   # deletes the oldest history before the database is full
 #     export COMPOSE_FILE=contrib/compose-cluster.yaml
 #     docker compose up --detach
 #     docker compose exec kv1 tkv certs adopt     # when they are healthy; removing a member then revokes its certificates
@@ -38,7 +39,7 @@ x-member: &member
     - --invitation=/tmp/invitation
     - --
     - --listen-metrics-urls=http://0.0.0.0:2381
-    - --auto-compaction-threshold=80  # deletes the oldest history before the database is full
+    - --auto-compaction-threshold=${AUTO_COMPACTION_THRESHOLD:-0}  # from .env, so that no upgrade deletes history
   healthcheck:
     test: [CMD, python, -Pm, twistedkv.pod.health]
     interval: 10s

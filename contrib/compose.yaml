@@ -1,5 +1,6 @@
 # One member; compose-cluster.yaml has three. To start and use it:
 #
+#     echo AUTO_COMPACTION_THRESHOLD=80 >> contrib/.env   # deletes the oldest history before the database is full
 #     docker compose --file contrib/compose.yaml up --wait
 #     docker compose --file contrib/compose.yaml exec twistedkv tkv put greeting hello
 #
@@ -21,7 +22,7 @@ services:
       - --listen-client-urls=https://0.0.0.0:2379
       - --advertise-client-urls=https://localhost:2379
       - --extra-cert-hosts=twistedkv
-      - --auto-compaction-threshold=80  # deletes the oldest history before the database is full
+      - --auto-compaction-threshold=${AUTO_COMPACTION_THRESHOLD:-0}  # from .env, so that no upgrade deletes history
     ports:
       - "127.0.0.1:2379:2379"
     volumes:

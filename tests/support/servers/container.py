@@ -37,9 +37,11 @@ def image_variables() -> dict[str, str]:
     return dict(each.split("=") for line in instructions("ENV") for each in line.split())
 
 
-def compose_services(name: str) -> dict[str, Any]:
-    """The services of a Compose file in ``contrib``."""
-    return dict(yaml.safe_load((ROOT / "contrib" / name).read_text())["services"])
+def compose_services(name: str, **variables: str) -> dict[str, Any]:
+    """The services of a Compose file in ``contrib``, with each ``${NAME:-default}`` replaced."""
+    text = (ROOT / "contrib" / name).read_text()
+    text = re.sub(r"\$\{(\w+):-(.*?)\}", lambda found: variables.get(found[1]) or found[2], text)
+    return dict(yaml.safe_load(text)["services"])
 
 
 def as_user(user: str) -> list[str]:

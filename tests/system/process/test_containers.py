@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -69,6 +70,13 @@ class LastingTests(SynchronousTestCase):
         for service in services.values():
             self.assertIn(service["restart"], ("always", "unless-stopped"))
             self.assertEqual([port.split(":")[0] for port in service["ports"]], ["127.0.0.1"])
+
+    def test_only_a_new_installation_deletes_history(self) -> None:
+        """The instructions in a Compose file enable the compaction threshold. Updating the file does not."""
+        for name, service in (("compose.yaml", "twistedkv"), ("compose-cluster.yaml", "kv1")):
+            written = dict(re.findall(r"echo (\w+)=(\w+) >> contrib/\.env", (ROOT / "contrib" / name).read_text()))
+            self.assertIn("--auto-compaction-threshold=80", compose_services(name, **written)[service]["command"])
+            self.assertIn("--auto-compaction-threshold=0", compose_services(name)[service]["command"])
 
     def test_build_context(self) -> None:
         """Only listed files go into the build: those of the package and its build hook, but no data directory."""
