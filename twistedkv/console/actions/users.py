@@ -66,10 +66,9 @@ async def add_user(session: ConsoleSession, parameters: Mapping[str, Any]) -> ob
     try:
         invitation = await user.invite()
     except KVError as error:
-        if error.code not in (Code.UNIMPLEMENTED, Code.FAILED_PRECONDITION):
+        if error.code != Code.UNIMPLEMENTED:
             raise
-        reason = "this cluster issues no invitations" if error.code == Code.UNIMPLEMENTED else error.text
-        raise RPCError(error.code, f'{reason}. You can choose a password under "Logs in with" instead.') from error
+        raise RPCError(error.code, "this cluster issues no invitations; choose a password instead") from error
     return {"report": report, "token": InvitationToken(invitation).text, "isOnlyLocal": is_only_local(invitation)}
 
 

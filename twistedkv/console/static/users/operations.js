@@ -23,6 +23,8 @@ function checkPassword({ password, repeated }) {
 
 const NO_INVITATIONS = html`<p class="muted">Invitations require an administrator's certificate. To create one, open
   the console with <code class="command">tkv ui</code>.</p>`;
+const NEEDS_OWN_CA = html`<p class="muted">An invitation requires a cluster that issues its own certificates.
+  Otherwise, as with <code class="command">tkv cluster</code>, choose a password.</p>`;
 
 function NewUserFields() {
   const [login, setLogin] = useState(session.hasPassword ? "password" : "invitation");
@@ -40,6 +42,7 @@ function NewUserFields() {
       <option value="certificate">your own certificate with this common name</option>
     </select></label>
     ${session.hasPassword && NO_INVITATIONS}
+    ${login === "invitation" && NEEDS_OWN_CA}
     ${login === "password" && html`<${PasswordFields} />`}
   `;
 }
