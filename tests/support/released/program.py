@@ -29,6 +29,7 @@ COMMITS: Final = {
     "1.1.0": "ae6109bc",
     "1.2.0": "367bc753",
 }
+_EXTRAS: Final = ("mysql", "postgres")  # pip only warns of one that a release lacks.
 _INSTALL_TIMEOUT_S: Final = 900
 
 
@@ -140,14 +141,14 @@ def _install(release: str, directory: Path) -> None:
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-warn-conflicts"]
     for command in (
         ["git", "archive", f"--prefix=twistedkv-{release}/", f"--output={sources}", COMMITS[release]],
-        [*pip, f"--target={directory}", f"{sources}[postgres]"],
+        [*pip, f"--target={directory}", f"{sources}[{','.join(_EXTRAS)}]"],
     ):
         subprocess.run(command, cwd=ROOT, stdin=subprocess.DEVNULL, timeout=_INSTALL_TIMEOUT_S, check=True)
 
 
 def _directory(release: str) -> Path:
     """The directory of the installed packages, some of which are compiled for this version of Python."""
-    return cached(f"twistedkv-{COMMITS[release]}-{sys.implementation.cache_tag}")
+    return cached(f"twistedkv-{COMMITS[release]}-{'-'.join(_EXTRAS)}-{sys.implementation.cache_tag}")
 
 
 def main() -> None:
