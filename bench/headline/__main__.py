@@ -10,8 +10,8 @@ from __future__ import annotations
 import argparse
 import shelve
 import sys
-from collections.abc import MutableMapping, Sequence
-from contextlib import nullcontext
+import tempfile
+from collections.abc import Sequence
 from itertools import product
 from pathlib import Path
 
@@ -28,17 +28,18 @@ def measure(
     candidate: Server,
     seconds: float,
     pairs: int,
-    saved: MutableMapping[str, Pairs],
+    shelf: Path,
 ) -> Results:
     """Run all experiments, and then all again, so that a bad minute of the machine does not spoil all pairs of one.
 
     Args:
-        saved: gets each finished pair. The pairs that it has already are not measured again.
+        shelf: a file that gets each finished pair. The pairs that it has already are not measured again.
     """
     rows = [(table, title, experiment) for table in tables for title, experiment in table.rows.items()]
     # Several tables can show the same experiment.
     keys = {experiment: repr((baseline.name, candidate.name, seconds, experiment)) for _, _, experiment in rows}
-    results = {experiment: saved.get(key, Pairs()) for experiment, key in keys.items()}
+    with shelve.open(shelf) as saved:
+        results = {experiment: saved.get(key, Pairs()) for experiment, key in keys.items()}
     for turn, experiment in product(range(pairs), results):
         if turn < len(results[experiment].baseline):
             continue
@@ -52,7 +53,8 @@ def measure(
                 if shown == experiment:
                     figure = f"{cell(table.compared, runs[-1:])} {table.compared.title}"
                     sys.stderr.write(f"pair {turn + 1} of {pairs}: {table.title}: {title}: {server.name} {figure}\n")
-        saved[keys[experiment]] = results[experiment]
+        with shelve.open(shelf) as saved:  # It is closed each time, so that a run that is killed keeps its pairs.
+            saved[keys[experiment]] = results[experiment]
     return results
 
 
@@ -80,8 +82,9 @@ def main(arguments: list[str]) -> int:
     if chosen.results:
         chosen.results.mkdir(parents=True, exist_ok=True)
     baseline, candidate = SERVERS[chosen.baseline], SERVERS[chosen.candidate]
-    with shelve.open(chosen.results / "pairs") if chosen.results else nullcontext({}) as saved:
-        results = measure(tables, baseline, candidate, chosen.seconds, chosen.pairs, saved)
+    with tempfile.TemporaryDirectory() as scratch:
+        shelf = Path(chosen.results or scratch, "pairs")
+        results = measure(tables, baseline, candidate, chosen.seconds, chosen.pairs, shelf)
     for table in tables:
         sys.stdout.write(f"{as_markdown(table, results)}\n\n")
     sys.stdout.write(
