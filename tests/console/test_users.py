@@ -110,6 +110,16 @@ class ManagementTests(UsersCase):
         for prefix in ("teams/shop/", "cart/", "services/shop/"):
             expect(self.entry(page, "Roles", "shop")).to_contain_text(prefix)
 
+    def test_enable_without_a_user(self) -> None:
+        """A console that has no user reports that, and no outage."""
+        self.start_server(plaintext=True)
+        page = self.open_view()
+        dialog = page.get_by_role("dialog")
+        self.press("Enable")
+        self.fill_passwords(dialog, PASSWORD)
+        dialog.get_by_role("button", name="Enable").click()
+        expect(page.locator(".health")).to_have_text("not signed in")
+
     def test_enable(self) -> None:
         """Turning authentication on creates what it needs, and keeps it from being deleted."""
         self.start_server(plaintext=True)
