@@ -111,8 +111,8 @@ TABLES: Final = {
         f"Put at a healthy follower, {SETTLING_S} s after a fault begins, members 2 ms apart",
         {
             "All members healthy": SlowLeader(_NEAR),
-            "The leader runs for 30 ms of every 300": SlowLeader(_NEAR, is_starved=True),
-            "The leader is 90 ms from the others": SlowLeader(_NEAR, round_trip_ms=90),
+            "Leader runs 10% of the time": SlowLeader(_NEAR, is_starved=True),
+            "Leader 90 ms from the others": SlowLeader(_NEAR, round_trip_ms=90),
         },
         Column("median ms", float, ".1f"),
     ),
@@ -162,7 +162,7 @@ DEFAULT_TABLES: Final = ("reads", "outage", "errors", "zones", "follower", "sing
 SUMMARY: Final = (
     TABLES["reads"].only("At the leader, 40 clients", "At a follower, 40 clients"),
     TABLES["outage"],
-    TABLES["slow-leader"].only("The leader runs for 30 ms of every 300", "The leader is 90 ms from the others"),
+    TABLES["slow-leader"].only("Leader runs 10% of the time", "Leader 90 ms from the others"),
     TABLES["restart"].only("3,000 clients, with a user"),
     TABLES["zones"],
     TABLES["follower"].only("Put, 50 clients", "Range, 50 clients", "Put, 1 client"),
