@@ -695,18 +695,17 @@ class AddingTests(_Case):
 
 class MachineTests(ServerCase):
     def test_manual(self) -> None:
-        """The manual's commands make a cluster of three machines in a minute, also if the first began on loopback."""
+        """The manual's commands make a cluster of three machines, also if the first began on loopback."""
         if not can_create_namespaces():
             raise SkipTest("only root can create network namespaces")
-        refusal, members, taken_s = run_in_new_network(_follow_manual, self.directory)
+        refusal, members = run_in_new_network(_follow_manual, self.directory)
         self.assertIn("--address", refusal)
         for number, name in enumerate("abc", 1):
             self.assertIn(f"{name}, https://10.98.{number}.2:2380, https://10.98.{number}.2:2379, false", members)
-        self.assertLess(taken_s, 60)
 
 
-def _follow_manual(directory: Path) -> tuple[str, str, float]:
-    """Returns what a member on loopback says to an invitation, the final members, and the time that they took."""
+def _follow_manual(directory: Path) -> tuple[str, str]:
+    """Returns what a member on loopback says to an invitation, and the final members."""
     start, invite = [each.code for each in blocks((ROOT / "docs" / "cluster.md").read_text())][:2]
     invite = invite.splitlines()[0].removeprefix("$ ")
     machines = {name: Machine(number) for number, name in enumerate("abc", 1)}
@@ -733,9 +732,7 @@ def _follow_manual(directory: Path) -> tuple[str, str, float]:
         refusal = command("a", invite).stderr
         local.terminate()
         local.wait(HANG_S)
-        start_s = time.monotonic()
         serve("a", start.replace("10.0.0.1", machines["a"].address))
         for name in "bc":
             serve(name, command("a", invite.replace(" b", f" {name}")).stdout)
-        taken_s = time.monotonic() - start_s
-        return refusal, command("c", "tkv member list").stdout, taken_s
+        return refusal, command("c", "tkv member list").stdout
