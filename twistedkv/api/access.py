@@ -133,6 +133,8 @@ class AccessControl:
             if index <= self.applier.applied_index:
                 raise
             # Another member has issued the token, and this one has not applied the login yet.
+            if call.method.kind.has_request_stream:
+                call.pause()  # Until the handler runs, nothing would receive the requests.
             self.early_calls.add(call, index, partial(self._retry, handler, call))
             return
         handler(call)
@@ -141,6 +143,8 @@ class AccessControl:
         if not call.done:
             try:
                 self._admit_and_handle(handler, call)
+                if call.method.kind.has_request_stream:
+                    call.resume()
             except Exception as error:
                 call.fail(error)
 

@@ -34,6 +34,11 @@ class StreamingKind(Enum):
     CLIENT_STREAM = (True, False)
     BIDI = (True, True)
 
+    @property
+    def has_request_stream(self) -> bool:
+        """Whether the client sends a stream of messages."""
+        return self.value[0]
+
 
 class RequiredAccess(Enum):
     """What a caller needs once authentication is enabled."""

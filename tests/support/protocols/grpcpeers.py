@@ -163,10 +163,11 @@ class H2Client:
         cut: Callable[[bytes], Iterable[bytes]] = lambda data: (data,),
         settings: dict[int, int] | None = None,
         keepalive: KeepaliveSettings = DEFAULT_KEEPALIVE,
+        table: MethodTable | None = None,
     ) -> None:
         self.service = ToyService()
         self.server = GrpcServerConnection(
-            self.service.table(),
+            table or self.service.table(),
             PEER,
             limits or HTTP2Limits(),
             max_message_bytes,

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import json
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember
 from tests.support.protocols.calls import RecordedCall
+from tests.support.protocols.grpcpeers import Counts, H2Client
+from tests.support.protocols.httpfakes import RecordingWriter
 from twistedkv.api.access import REMEMBERED_S
+from twistedkv.api.http.gateway import JSONGateway
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.methods import Method, RequiredAccess
+from twistedkv.pb.methods import LEASE_KEEP_ALIVE, PUT, WATCH, Method, RequiredAccess
 from twistedkv.pb.raft_internal_pb2 import InternalAuthenticateRequest
 from twistedkv.protocols.rpc import Call, CallPeer, MethodTable, ServerMethod
 from twistedkv.server.auth import earlycalls
@@ -150,3 +155,48 @@ class AccessControlTests(SynchronousTestCase):
         self.assertFalse(call.done)
         self.member.answer("Put", pb.PutRequest(key=b"k"), "root")
         self.assertEqual(str(call.error), INVALID)
+
+
+class EarlyCallTests(SynchronousTestCase):
+    """Requests that arrive before the member has applied their client's login are handled exactly once."""
+
+    def setUp(self):
+        self.member = ServingMember()
+        self.addCleanup(self.member.stop)
+        self.member.answer("LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=60))
+        self.member.enable_auth()
+        self.token = f"abc.{self.member.applier.applied_index}"
+
+    def apply_login(self):
+        self.member.propose(authenticate=InternalAuthenticateRequest(name="root", simple_token="abc"))
+        self.member.turn()
+
+    def responses(self, method, *requests):
+        # A request that arrives in pieces takes the same path as a stream.
+        client = H2Client(table=self.member.table, cut=lambda data: (bytes([byte]) for byte in data))
+        stream_id = client.send(method.path, *(each.SerializeToString() for each in requests), token=self.token)
+        client.pump()
+        self.assertEqual(client.answers, {})
+        self.apply_login()
+        client.pump()
+        return [method.response.FromString(each) for each in client.answers[stream_id].messages]
+
+    def test_watch(self):
+        create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k"))
+        found = [(each.watch_id, each.created) for each in self.responses(WATCH, create, create)]
+        self.assertEqual(found, [(0, True), (1, True)])
+
+    def test_keep_alive(self):
+        self.assertEqual([each.TTL for each in self.responses(LEASE_KEEP_ALIVE, pb.LeaseKeepAliveRequest(ID=7))], [60])
+
+    def test_put(self):
+        self.assertEqual(len(self.responses(PUT, pb.PutRequest(key=b"k"))), 1)
+        self.assertEqual(self.member.answer("Range", pb.RangeRequest(key=b"k"), "root").kvs[0].version, 1)
+
+    def test_keep_alive_in_json(self):
+        member, writer = self.member, RecordingWriter()
+        gateway = JSONGateway(member.table, member.clock, 4096, self.fail, Counts(), member.member.host.slicer)
+        handler = gateway.find("POST", "/v3/lease/keepalive", (("authorization", self.token),))
+        handler.serve(b'{"ID": 7}', CallPeer("192.0.2.7", 4711, None, True), writer)
+        self.apply_login()
+        self.assertEqual(([json.loads(each)["result"]["TTL"] for each in writer.pieces], writer.ended), (["60"], True))
