@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from copy import copy
 from functools import partial
@@ -161,11 +161,11 @@ RENEWS_WITHOUT_ASKING = Parts(events=CertainMember)
 _check, _read, _renew = ReadRunner.check, ReadRunner.read, KeyLeases.renew
 
 
-def _read_as_checked_on_arrival(reader: ReadRunner, call: Any, ranges: Any, begin: Any) -> Any:
+def _read_as_checked_on_arrival(reader: ReadRunner, call: Any, ranges: Any, *others: Any) -> Any:
     _check(reader, call, ranges)
     careless = copy(reader)
     careless.check = lambda *_: None
-    return _read(careless, call, ranges, begin)
+    return _read(careless, call, ranges, *others)
 
 
 def _enforce_until_a_browser(watch: RevocationWatch, rules: Any) -> Any:
@@ -278,7 +278,7 @@ def _nothing(*_: object) -> None:
     """Takes the place of a safeguard."""
 
 
-LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
+LACKING: dict[str, partial[MonkeyPatcher]] = {
     name: partial(MonkeyPatcher, *patches)
     for name, patches in {
         "late-permission-check": [
