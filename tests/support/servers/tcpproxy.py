@@ -23,6 +23,9 @@ from tests.support.servers.processes import HANG_S, ServerProcess
 _BUFFER_BYTES = 256 * 1024  # The buffer between two members, in each direction. A member that sends more has to wait.
 _COMMAND_TIMEOUT_S = HANG_S
 _RESET = struct.pack("ii", 1, 0)  # SO_LINGER by which close() sends a RST
+_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST = 4, 20, 1
+_NETLINK_HEADER = struct.Struct("=IHH8x")  # The length, type and flags in struct nlmsghdr.
+_INODE = struct.Struct("=68xI")  # The last field of struct inet_diag_msg.
 
 
 class Fate(Enum):
@@ -309,10 +312,18 @@ def _member_at(port: int, dialled: int, members: Iterable[ServerProcess]) -> Ser
     return None
 
 
-def _inode_of(port: int, dialled: int) -> str | None:
-    local, remote = f"0100007F:{port:04X}", f"0100007F:{dialled:04X}"
-    for line in Path("/proc/net/tcp").read_text().splitlines():
-        fields = line.split()
-        if fields[1:3] == [local, remote]:
-            return fields[9]
-    return None
+def _inode_of(port: int, dialled: int) -> int | None:
+    """Ask the kernel for one socket; see sock_diag(7).
+
+    ``/proc/net/tcp`` lists all sockets. With thousands in TIME_WAIT, the proxies could not read it as often as the
+    members dial one that has stopped.
+    """
+    host = socket.inet_aton("127.0.0.1")
+    request = struct.pack("=BBxxi", socket.AF_INET, socket.IPPROTO_TCP, -1)  # in any state
+    request += struct.pack("!HH16s16sIq", port, dialled, host, host, 0, -1)  # with any interface and cookie
+    header = _NETLINK_HEADER.pack(_NETLINK_HEADER.size + len(request), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST)
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(header + request)
+        response = kernel.recv(4096)
+    _, kind, _ = _NETLINK_HEADER.unpack_from(response)
+    return _INODE.unpack_from(response, _NETLINK_HEADER.size)[0] if kind == _SOCK_DIAG_BY_FAMILY else None
