@@ -47,7 +47,7 @@ class ClusterTests(BrowserCase):
         self.assertEqual(self.client(self.server).call(alarm).code, 0)
         expect(self.page.locator(".summary")).to_contain_text("CORRUPT: an alarm is active")
         expect(self.page.locator(".alarm")).to_contain_text(f"CORRUPT on {faulty.name}")
-        expect(findings).to_contain_text(f"the data of {faulty.name} differs from that of the other members")
+        expect(findings).to_contain_text("tkv alarm disarm")
         self.press("Disarm")
         self.confirm("Disarm")
         expect(self.page.locator(".summary")).to_contain_text("The cluster is healthy")

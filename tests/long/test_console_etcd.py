@@ -36,7 +36,7 @@ class Etcd35Tests(BrowserCase):
         self.show("Services")
         expect(page.locator(".service tbody tr")).to_contain_text(["revision 2"])
         expect(page.locator(".lately li")).to_contain_text(
-            ["deregistered web b.example:80 revision 4", "registered", "registered"]
+            ["unavailable web b.example:80 revision 4", "registered", "registered"]
         )
 
     def test_quotas(self) -> None:
