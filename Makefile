@@ -16,9 +16,9 @@ TRIAL := $(PY) -m twisted.trial
 TIER := $(TRIAL) -j 4
 # These measure how soon something happens, or how much CPU time it takes, so few of them run at a time.
 TIMED_TESTS := $(patsubst %,tests/long/test_%.py,alerts bucket etcdctl_check idle lost_network outages services_outage standby)
-# This one uses all CPU time for ten minutes, so it runs alone.
-LOAD_TEST := tests/long/test_busy_leader.py
-UNTIMED_TESTS = $(filter-out $(TIMED_TESTS) $(LOAD_TEST),$(shell find tests/long -name 'test_*.py' | sort))
+# These need all CPU time, so they run one at a time.
+LOAD_TESTS := tests/long/test_busy_leader.py tests/long/tools/test_headline.py
+UNTIMED_TESTS = $(filter-out $(TIMED_TESTS) $(LOAD_TESTS),$(shell find tests/long -name 'test_*.py' | sort))
 
 # For `make lock`. With UPGRADE=--upgrade-package=NAME, or an empty UPGRADE, the other packages keep their versions.
 UPGRADE := --upgrade
@@ -131,7 +131,7 @@ test-production: .venv/.dev .venv/.protoc install-programs ## Test the APIs and 
 
 test-long: .venv/.dev etcd seaweedfs ## Run the long tests: chaos, crashes, soaks, upgrades and more comparisons with etcd.
 	$(PY) -m tests.support.released.program
-	$(TRIAL) -j 3 $(TIMED_TESTS); timed=$$?; $(TIER) $(UNTIMED_TESTS) && $(TRIAL) $(LOAD_TEST) && exit $$timed
+	$(TRIAL) -j 3 $(TIMED_TESTS); timed=$$?; $(TIER) $(UNTIMED_TESTS) && $(TRIAL) $(LOAD_TESTS) && exit $$timed
 
 test-kubernetes: .venv/.dev etcd helm ## Run Kubernetes' API server and controller manager on members, and kill them.
 	$(PY) -m tests.kubernetes.programs

@@ -19,6 +19,7 @@ from bench.headline.clusters import SERVERS, Server
 from bench.headline.report import Pairs, Results, as_markdown, cell, chart
 from bench.headline.tables import DEFAULT_TABLES, SUMMARY, TABLES, Table
 from bench.report import machine
+from tests.support.etcd.clients import benchmark_binary
 from tests.support.servers.network import can_create_namespaces, run_in_new_network
 
 
@@ -79,6 +80,8 @@ def main(arguments: list[str]) -> int:
     distant = [table.title for table in tables if any(row.setup.round_trip_ms for row in table.rows.values())]
     if distant and not can_create_namespaces():
         parser.error(f"these tables need root, to create network namespaces: {'; '.join(distant)}")
+    if distant:
+        benchmark_binary()  # Build it now, because Go cannot download its modules in those namespaces.
     if chosen.results:
         chosen.results.mkdir(parents=True, exist_ok=True)
     baseline, candidate = SERVERS[chosen.baseline], SERVERS[chosen.candidate]

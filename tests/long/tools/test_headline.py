@@ -21,6 +21,7 @@ from bench.headline.tables import Column
 from bench.lightload import RATES
 from tests import ROOT
 from tests.support.clients.v3 import GrpcioClient
+from tests.support.etcd.clients import benchmark_binary
 from tests.support.servers.cluster import until
 from tests.support.servers.network import can_create_namespaces, run_in_new_network
 from tests.support.servers.processes import TwistedkvProcess
@@ -144,6 +145,7 @@ class DistanceTests(SynchronousTestCase):
             raise SkipTest("only root can create network namespaces")
 
     def test_a_put_waits_for_a_round_trip_and_a_sync(self) -> None:
+        benchmark_binary()  # Go cannot download its modules in the new network.
         test = LoadTest(Setup(3, round_trip_ms=40, sync_ms=40), Load(Method.PUT, 1))
         for name in ("etcd", "twistedkv"):
             self.assertGreater(run_in_new_network(test.run, SERVERS[name], 1.0).sent.median_ms, 80)
