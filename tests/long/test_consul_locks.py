@@ -61,7 +61,12 @@ class LockClient:
     def renew(self) -> None:
         while not self._record.ending.wait(5):
             with contextlib.suppress(*_FAILURES):
-                request(self._port, f"/v1/session/renew/{self._session}", "PUT")
+                self._renew_session()
+
+    def _renew_session(self) -> bool:
+        """Return whether the session still exists."""
+        response = request(self._port, f"/v1/session/renew/{self._session}", "PUT")
+        return response.status != 404 and bool(response.json)
 
     def run(self) -> None:
         while not self._record.ending.is_set():
@@ -71,7 +76,8 @@ class LockClient:
                 self._record.ending.wait(0.5)
 
     def _contend(self) -> None:
-        if not (self._session and request(self._port, f"/v1/session/info/{self._session}").json):
+        # After an outage, the session may be about to expire. Without a lock delay, the next holder would then overlap.
+        if not (self._session and self._renew_session()):
             self._session = request(self._port, "/v1/session/create", "PUT", self._settings).json["ID"]
         if not request(self._port, f"{_LOCK}?acquire={self._session}", "PUT").json:
             current = request(self._port, _LOCK)
