@@ -54,10 +54,12 @@ class AccessControl:
         self._callers: dict[str | VerifiedLogin | CallPeer, Caller] = {}
         # This timer clears the cache of callers. It runs only while the cache is not empty.
         self._forgetting: IDelayedCall | None = None
+        self._stopped = False
         self._store.on_changed.append(self._callers.clear)
 
     def stop(self) -> None:
-        """Forget all callers, and cancel the timers."""
+        """Forget all callers, and cancel the timers. Reads that are still waiting can identify theirs afterwards."""
+        self._stopped = True
         self.early_calls.stop()
         if self._forgetting is not None:
             self._forgetting.cancel()
@@ -167,7 +169,7 @@ class AccessControl:
         return self._remember(call.peer, Caller(user, self._store.revision)) if user else NOBODY
 
     def _remember(self, credentials: str | VerifiedLogin | CallPeer, caller: Caller) -> Caller:
-        if caller.user:
+        if caller.user and not self._stopped:
             self._callers[credentials] = identified(*caller)
             if self._forgetting is None:
                 self._forgetting = self.call_later(REMEMBERED_S, self._forget)

@@ -114,6 +114,15 @@ class AccessControlTests(SynchronousTestCase):
         self.member.answer("UserChangePassword", pb.AuthUserChangePasswordRequest(name="ann", password="x"), "root")
         self.assertEqual(self.call(RequiredAccess.KEYS, token), INVALID)
 
+    def test_no_timer_starts_after_the_stop(self):
+        """A read that has outlived its connection identifies its caller again if the roles have changed."""
+        self.enable()
+        call = self.begin(RequiredAccess.KEYS, name="ann")
+        self.access.stop()
+        timers = list(self.member.clock.getDelayedCalls())
+        self.assertEqual(self.access.identify(call).user, "ann")
+        self.assertEqual(self.member.clock.getDelayedCalls(), timers)
+
     def test_a_token_that_this_member_has_not_seen_yet(self) -> None:
         """The call waits until the member has applied the login. The token has the index of the entry before that."""
         self.enable()
