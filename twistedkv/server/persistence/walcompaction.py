@@ -70,6 +70,8 @@ class WALCompactor:
     memory: MemoryLimit = UNLIMITED
 
     def __post_init__(self) -> None:
+        self._wal_bytes = REMOTE_WAL_BYTES if self.writer.wal.is_remote else self.memory.scaled(WAL_BYTES)
+        self._trim_bytes = self.memory.scaled(CATCH_UP_BYTES)
         # At the start, the log in memory has the same entries as the WAL.
         entries = self.raft_log.slice(self.raft_log.compacted + 1, self.raft_log.last_index)
         self._holds: list[LogHold] = []
@@ -82,10 +84,6 @@ class WALCompactor:
         self._applied_bytes = 0  # The size of the entries applied since the log in memory was trimmed.
         self._dropping = False
         self._drop_up_to = 0  # The index up to which entries are dropped from memory.
-
-    @property
-    def _wal_bytes(self) -> int:
-        return REMOTE_WAL_BYTES if self.writer.wal.is_remote else self.memory.scaled(WAL_BYTES)
 
     @property
     def untruncated_bytes(self) -> int:
@@ -128,7 +126,7 @@ class WALCompactor:
     def check(self, applied: int, describe: Callable[[], SnapshotMeta]) -> None:
         """Truncate the log if it is too long. Called after each applied batch."""
         has_many = applied - self.raft_log.compacted > 2 * self.catch_up_entries
-        if (has_many or self._applied_bytes > self.memory.scaled(CATCH_UP_BYTES)) and not self._dropping:
+        if (has_many or self._applied_bytes > self._trim_bytes) and not self._dropping:
             self.trim(applied)
         if self._snapshotting:
             return

@@ -42,7 +42,10 @@ class WALCompactorTests(SynchronousTestCase):
         self.syncs: list[Deferred[None]] = []
         self.waits = False  # for whoever syncs the database
         self.database_bytes = 0
-        self.compactor = WALCompactor(
+        self.compactor = self.new_compactor()
+
+    def new_compactor(self) -> WALCompactor:
+        return WALCompactor(
             self.log, self.writer, COUNT, CATCH_UP, self.make_durable, lambda: self.database_bytes, self.slicer
         )
 
@@ -128,6 +131,7 @@ class WALCompactorTests(SynchronousTestCase):
     def test_memory_limit_by_bytes(self) -> None:
         """Fewer entries are kept in memory if they are large."""
         self.patch(logcompaction, "CATCH_UP_BYTES", 1000)
+        self.compactor = self.new_compactor()
         self.apply(3, 400)
         self.assertEqual(self.log.last_index - self.log.compacted, 2)
         self.apply(1, 5000)
@@ -255,15 +259,18 @@ class WALCompactorTests(SynchronousTestCase):
     def test_disk_limit_by_bytes(self) -> None:
         """A log that exceeds the size limit is truncated earlier."""
         self.patch(logcompaction, "WAL_BYTES", 3000)
+        self.compactor = self.new_compactor()
         self.apply(8, 1000)
         self.assertGreaterEqual(len(self.syncs), 2)
 
     def test_limit_of_a_remote_log(self) -> None:
         """A log on a server is kept shorter, so that a standby can read it fast."""
         self.patch(logcompaction, "REMOTE_WAL_BYTES", 3000)
+        self.compactor = self.new_compactor()
         self.apply(8, 1000)
         self.assertEqual(self.syncs, [])
         self.patch(self.wal, "is_remote", True)
+        self.compactor = self.new_compactor()
         self.apply(1, 1000)
         self.assertEqual(len(self.syncs), 1)
 
