@@ -192,6 +192,7 @@ class HTTP1Connection(Protocol):
     _body: BodyDecoder | None = None  # Decodes the body that is being received.
     _sink: BodySink | None = None  # Receives that body.
     _receive_upgraded: Callable[[bytes], None] | None = None  # Receives all data after an upgrade.
+    _late_refusal: IDelayedCall | None = None
 
     def __init__(self, server: HTTP1Server, peer: CallPeer) -> None:
         self._server = server
@@ -247,6 +248,8 @@ class HTTP1Connection(Protocol):
         self._state = TRANSITIONS[self._state][CLOSED]
         self._server.closed(self)
         self._cancel_request()
+        if self._late_refusal is not None and self._late_refusal.active():
+            self._late_refusal.cancel()
         self._out.clear()
         self.on_writable = self._sink = self._receive_upgraded = None  # They refer to this connection.
 
@@ -322,7 +325,7 @@ class HTTP1Connection(Protocol):
             self._head = self._head._replace(close=True)
         if is_late:
             self._body_bytes = 0
-            self._server.clock.callLater(REFUSAL_DELAY_S, self.respond, response)
+            self._late_refusal = self._server.clock.callLater(REFUSAL_DELAY_S, self.respond, response)
         else:
             self._complete(encode_response(response, self._head, self._fields, self._server.site.date()))
 

@@ -173,6 +173,12 @@ class RequestTests(SynchronousTestCase):
             wire.lose()
             self.assertEqual((wire.taken(), wire.member.calls, wire.clock.getDelayedCalls()), (b"", [], []))
 
+    def test_disconnecting_before_a_late_refusal_leaves_no_timer(self):
+        wire = Wire()
+        self.assertEqual(wire.send(request("/v3/kv/put", b'"%b"' % (b"x" * 100_000))), b"")
+        wire.lose()
+        self.assertEqual(wire.clock.getDelayedCalls(), [])
+
 
 class LimitTests(SynchronousTestCase):
     """Requests that are too long, too slow or ambiguous."""
