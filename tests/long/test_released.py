@@ -27,11 +27,16 @@ from tests.support.released.program import (
     Release100Process,
     Release110Process,
     Release120Process,
+    Release130Process,
 )
 from tests.support.security.encryption import OLD, write_keys
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, TLSFiles, free_ports
 from tests.support.servers.serving import HOST, request
+from twistedkv.agent.http.consul.keys.table import StoredKey
+from twistedkv.agent.http.consul.sessions.boot import boot_id
+from twistedkv.agent.http.consul.sessions.definitions import Session
+from twistedkv.keyspace.consulkeys import SESSIONS
 from twistedkv.pb import rpc_pb2 as pb
 
 _ATTEMPTS = 5  # The number of attempts to kill a member before it saves its changes, which it does within a second.
@@ -401,4 +406,28 @@ class Release120Tests(Release110Tests):
 
 
 class EncryptedRelease120Tests(Release120Tests):
+    is_encrypted = True
+
+
+class Release130Tests(Release120Tests):
+    """The release's agents also store the capitals of their node's name, and the boot ID of each session."""
+
+    release = Release130Process.release
+
+    def test_keeps_the_capitals_of_an_earlier_agents_node(self):
+        with self.agent(EarlierTkv(self.release), "--node=WEB-01") as port:
+            self.put(port, "agent/service/register", {"Name": "web", "Port": 80})
+        self.old.upgrade()
+        with self.agent(TWISTEDKVCTL, "--node=n2") as port:
+            self.assertEqual([each["Node"] for each in request(port, "/v1/catalog/service/web").json], ["WEB-01"])
+
+    def test_reads_the_boot_id_of_an_earlier_agents_session(self):
+        with self.agent(EarlierTkv(self.release), "--consul-kv=app/") as port:
+            key = SESSIONS + self.put(port, "session/create", {"TTL": "1h", "Checks": []})["ID"].encode()
+        self.old.upgrade()
+        (pair,) = self.connect(self.old).ask(pb.RangeRequest(key=key)).kvs
+        self.assertEqual(Session.of(StoredKey.of(pair)).boot_id, boot_id())
+
+
+class EncryptedRelease130Tests(Release130Tests):
     is_encrypted = True

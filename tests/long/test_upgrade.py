@@ -14,6 +14,7 @@ from tests.support.released.program import (
     Release100Process,
     Release110Process,
     Release120Process,
+    Release130Process,
 )
 from tests.support.servers.processes import HANG_S, ServerProcess
 from twistedkv import __version__
@@ -100,3 +101,7 @@ class Release110UpgradeTests(UpgradeTests):
 
 class Release120UpgradeTests(UpgradeTests):
     earlier = Release120Process
+
+
+class Release130UpgradeTests(UpgradeTests):
+    earlier = Release130Process

@@ -28,6 +28,7 @@ COMMITS: Final = {
     "1.0.0": "4d4a38c1",
     "1.1.0": "ae6109bc",
     "1.2.0": "367bc753",
+    "1.3.0": "0038e5cd",
 }
 _EXTRAS: Final = ("mysql", "postgres")  # pip only warns of one that a release lacks.
 _INSTALL_TIMEOUT_S: Final = 900
@@ -96,6 +97,12 @@ class Release120Process(EarlierProcess):
     """A member that runs 1.2.0 until :meth:`upgrade`. Its agents also store nodes, flags, sessions and locks."""
 
     release = "1.2.0"
+
+
+class Release130Process(EarlierProcess):
+    """A member that runs 1.3.0 until :meth:`upgrade`. Its agents also store boot IDs, and the capitals of nodes."""
+
+    release = "1.3.0"
 
 
 PROCESSES: Final = {kind.release: kind for kind in (EarlierProcess, *EarlierProcess.__subclasses__())}
