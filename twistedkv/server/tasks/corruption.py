@@ -61,6 +61,11 @@ class MemberHash(NamedTuple):
     revision: int  # The member's current revision.
     hash: int  # The CRC-32C of the data at the requested revision.
     compact_revision: int  # This is -1 if there was never a compaction.
+    alternative: int | None = None  # See KVHash.alternative. It is not sent to other members.
+
+    def accepts(self, theirs: MemberHash) -> bool:
+        """Whether another member's hash is one of the same data, made either on request or during a compaction."""
+        return theirs.hash in (self.hash, self.alternative)
 
 
 HashAt = Callable[[int], Awaitable[MemberHash]]  # This is hash_at() for one member.
@@ -80,7 +85,7 @@ async def hash_at(member: Member, revision: int) -> MemberHash:
     state, metrics = member.state, member.metrics
     store, kept = state.applier.store, state.sweeper.hashes.get(revision)
     if revision and kept is not None:  # Unlike in etcd, 0 always means the current revision.
-        return MemberHash(store.revision, kept.value, kept.compacted)
+        return MemberHash(store.revision, kept.value, kept.compacted, kept.alternative)
     while True:
         current, compacted = store.revision, store.compacted
         if 0 < revision < compacted:
@@ -100,7 +105,7 @@ async def hash_at(member: Member, revision: int) -> MemberHash:
         metrics.hash_rev.observe(member.reactor.seconds() - began_s)
         installed = await state.database.run(installed_in)
         if installed <= applied_index:  # A higher index means that a snapshot has replaced the rows during the hashing.
-            return MemberHash(current, hashing.value, compacted)
+            return MemberHash(current, hashing.value, compacted, hashing.alternative)
         if installed > state.applier.applied_index:
             raise BackendError("a snapshot is replacing the state")
 
@@ -216,7 +221,7 @@ class CorruptionCheck(MemberComparison):
             ours = await self.own_hash(revision)
         if theirs.compact_revision != ours.compact_revision:
             raise CompactedError
-        if theirs.hash != ours.hash:
+        if not ours.accepts(theirs):
             raise self._inconsistency(revision, [f"{leader:x}"])
         _log.info(_SAME, revision=revision, peers=f"{leader:x}")
 
@@ -266,7 +271,7 @@ class CorruptionCheck(MemberComparison):
                     theirs=theirs.compact_revision,
                     ours=ours.compact_revision,
                 )
-            elif theirs.hash != ours.hash:
+            elif not ours.accepts(theirs):
                 differing.append(f"{peer:x}")
             else:
                 agreeing.append(f"{peer:x}")
@@ -331,7 +336,7 @@ class CompactionHashCheck(MemberComparison):
         for member_id, theirs in answers.items():
             # With another compact revision, the answer is not the hash of this compaction.
             if theirs.compact_revision == ours.compacted:
-                holders[theirs.hash].append(member_id)
+                holders[ours.value if theirs.hash == ours.alternative else theirs.hash].append(member_id)
         if len(holders) == 1:
             if len(holders[ours.value]) <= others:
                 return False
@@ -364,7 +369,7 @@ def _difference(theirs: MemberHash, ours: MemberHash, now: MemberHash) -> str:
         return f"it has revision {theirs.revision}, the leader only {now.revision}"
     if theirs.compact_revision > now.compact_revision:
         return f"it is compacted up to {theirs.compact_revision}, the leader only to {now.compact_revision}"
-    if theirs.compact_revision == ours.compact_revision and theirs.hash != ours.hash:
+    if theirs.compact_revision == ours.compact_revision and not ours.accepts(theirs):
         return f"at revision {ours.revision} its hash is {theirs.hash}, the leader's {ours.hash}"
     return ""
 
@@ -408,9 +413,9 @@ def _decode(reply: PeerReply) -> MemberHash:
         raise ValueError(f"status {reply.status} {reply.text}")
     fields = orjson.loads(reply.body)
     try:
-        found = MemberHash(fields["header"]["revision"], fields.get("hash", 0), fields.get("compact_revision", 0))
+        numbers = (fields["header"]["revision"], fields.get("hash", 0), fields.get("compact_revision", 0))
     except (AttributeError, KeyError, TypeError) as error:
         raise ValueError("invalid answer") from error
-    if not all(isinstance(number, int) for number in found):
+    if not all(isinstance(number, int) for number in numbers):
         raise ValueError("invalid answer")
-    return found
+    return MemberHash(*numbers)

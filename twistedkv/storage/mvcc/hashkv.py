@@ -43,12 +43,27 @@ class KVHash:
     def __init__(self, revision: int, compacted: int, *, compacting: bool = False, pinned: bool = False) -> None:
         self.revision = revision
         self.compacted = compacted
-        self.value = _EMPTY  # The hash of the records so far.
+        self._value = _EMPTY  # The hash of the records so far, without ``compacting``.
+        self._compacting_value: int | None = None  # The hash with ``compacting``; None if that makes no difference.
         self._compacting = compacting
         self._rows_are_kept = compacting or pinned
         # The next step searches this many main revisions, up to ``revision``, for a live key.
         self._searched = _SEARCHED
         self._parts: list[tuple[int, int]] | None = None  # The remaining ranges of packed revisions, inclusive.
+
+    @property
+    def value(self) -> int:
+        """The hash of the records so far."""
+        return self._compacting_value if self._compacting and self._compacting_value is not None else self._value
+
+    @property
+    def alternative(self) -> int | None:
+        """The hash of the same data with the opposite value of ``compacting``; None if that makes no difference.
+
+        For example, the only key is put at revision 2, compacted at 2, and deleted at 3. The hash at 3 includes both
+        records, but during a compaction to 3 only the deletion.
+        """
+        return self._value if self._compacting and self._compacting_value is not None else self._compacting_value
 
     def advance(self, backend: Backend, limit: int, limit_bytes: int = PAGE_BYTES) -> bool:
         """Hash one more page of rows. Returns whether there are more. Blocks: run it on the storage thread.
@@ -66,10 +81,12 @@ class KVHash:
             first, until = self._parts[0]
             if first > last_of(self.compacted):  # All of these rows survive, so the index by key is not needed.
                 columns, more = scan_columns(backend, first, until, limit, limit_bytes)
+                if self._compacting_value is not None:
+                    self._compacting_value = _extend(self._compacting_value, columns)
             else:
                 rows, more = surviving_page(backend, first, until, self.compacted, limit, limit_bytes)
                 columns = RowColumns.of(rows)
-            self.value = _extend(self.value, columns)
+            self._value = _extend(self._value, columns)
             if more:
                 self._parts[0] = columns.revisions[-1] + 1, until
                 return True
@@ -91,8 +108,8 @@ class KVHash:
         if first:
             self._searched *= 8
             return None
-        if self._compacting and backend.surviving(pack(self.revision), last, -1, 1):
-            return [(0, last)]  # Without live keys, the last change was a deletion.
+        if self.revision > self.compacted and backend.surviving(pack(self.revision), last, -1, 1):
+            self._compacting_value = _EMPTY  # Without live keys, the last change was a deletion.
         return [(0, min(border, last)), (border + 1, last)]
 
 

@@ -10,6 +10,7 @@ from twisted.internet.defer import Deferred
 from tests.support.storage.hashes import hash_kv
 from tests.unit.server.tasks.comparisoncase import ME, B, C, ComparisonCase
 from twistedkv.errors import CompactedError, FutureRevisionError
+from twistedkv.pb.rpc_pb2 import DeleteRangeRequest
 from twistedkv.protocols.http import CompleteResponse
 from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.raft.messages import Entry, Message, MessageType
@@ -286,6 +287,61 @@ class HeldEntriesTests(ComparisonCase):
         reads.round_confirmed(reads.begin_round(), self.last - 1)
         self.turn()
         self.failureResultOf(Deferred.fromCoroutine(self.check.check_initially()), InconsistentDataError)
+
+
+class EmptyStoreTests(ComparisonCase):
+    """The last key is deleted at revision 5, so the hash of a compaction to 5 differs from the hash on request."""
+
+    def empty_store(self, **options: str) -> None:
+        self.start(b"1", b"2", b"3", **options)
+        self.compact(3)
+        self.apply(delete_range=DeleteRangeRequest(key=b"k"))
+
+    def setUp(self) -> None:
+        self.empty_store()
+        self.on_request = self.hash(5)
+        self.compact(5)
+        self.of_compaction = self.hash(5)
+        self.assertEqual((self.on_request.compact_revision, self.of_compaction.compact_revision), (3, 3))
+        self.assertNotEqual(self.on_request.hash, self.of_compaction.hash)
+
+    def answer(self, of_b: MemberHash) -> None:
+        """B has the same data, and C has other data."""
+        b, c = self.asked()
+        b.answer(200, self.body(of_b))
+        c.answer(200, self.body(of_b._replace(hash=1)))
+
+    def test_comparison_with_the_leader(self) -> None:
+        """A member that has missed the compaction catches up."""
+        self.empty_store()
+        self.task("corruption-check").hold_entries()
+        node = self.member.wal.node
+        self.member.cluster.replication.received(Message(MessageType.APPEND, ME, B, node.term + 1))
+        self.turn()
+        (asked,) = self.peers.take()
+        asked.answer(200, self.body(self.of_compaction))
+        self.turn()
+        self.assertEqual(self.station.failures, [])
+
+    def test_initial_check(self) -> None:
+        self.empty_store()
+        checked = Deferred.fromCoroutine(self.task("corruption-check").check_initially())
+        self.answer(self.of_compaction)
+        self.assertRegex(str(self.failureResultOf(checked, InconsistentDataError).value), "than c$")
+
+    def test_periodic_check(self) -> None:
+        self.empty_store()
+        Deferred.fromCoroutine(self.task("corruption-check").compare())
+        self.answer(self.of_compaction)
+        self.assertEqual(self.alarms(), [C])
+
+    def test_compaction_hash_check(self) -> None:
+        """A member that has not applied the compaction yet answers with the hash on request."""
+        self.empty_store(feature_gates="CompactHashCheck=true")
+        self.compact(5)
+        Deferred.fromCoroutine(self.task("compaction-hash-check").compare())
+        self.answer(self.on_request)
+        self.assertEqual(self.alarms(), [C])
 
 
 class PeriodicCheckTests(ComparisonCase):
