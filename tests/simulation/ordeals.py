@@ -69,6 +69,8 @@ class Ordeal(Actor):
         super().__init__(world, pause_s=0)
         self._name = name
         self._kind = KINDS.get(name) or Kind(SLOWNESS[name])
+        # Without extensions, a slow leader stays, as in etcd. Writes then take almost as long as the prober waits.
+        self._gap_s = 3 * GAP_S if name in SLOWNESS and not world.plan.has_extensions else GAP_S
         self._healthy: list[Machine] = list(world.machines.values())
         self._leases: dict[int, float] = {}  # by ID: when each was last renewed
 
@@ -139,8 +141,9 @@ class Ordeal(Actor):
                 if is_over():
                     return
             except KVError as error:
-                if clock.seconds() - succeeded_s > GAP_S:
-                    raise Violation(f"no progress for {GAP_S:g} s while this lasts: {self._name}: {error}") from error
+                if clock.seconds() - succeeded_s > self._gap_s:
+                    text = f"no progress for {self._gap_s:g} s while this lasts: {self._name}: {error}"
+                    raise Violation(text) from error
             self._check_leases()
             await self.sleep(0.5)
 
