@@ -18,6 +18,7 @@ from twisted.logger import LogEvent, formatEvent, globalLogPublisher
 from twisted.python.monkey import MonkeyPatcher
 
 from tests.simulation.actors.actor import Actor
+from tests.simulation.actors.administrator import Administrator
 from tests.simulation.actors.cast import Cast
 from tests.simulation.actors.leasing import Promises
 from tests.simulation.checks.history import OperationHistory
@@ -285,8 +286,11 @@ class World:
                 raise Violation(f"{machine.name} was told that it was removed, and it was not")
 
     def _supervise(self) -> None:
-        """Start the processes of all members, as systemd would, and switch off the machines of removed ones."""
+        """Remove members that cannot join, start the others, as systemd would, and switch off removed machines."""
         self.cluster.add_machines()
+        administrator = Administrator(self)
+        for member_id in administrator.unable_to_join():
+            self.wait_for(administrator.try_to_remove(member_id))
         for machine in self.machines.values():
             if machine.member_id in self.truth.membership.removed:
                 machine.retire()

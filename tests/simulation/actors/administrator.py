@@ -12,7 +12,8 @@ from typing import Any
 
 from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.certificates import invite
-from twistedkv.config.invitations import InvitationToken
+from tests.simulation.machines.tls import is_valid_at
+from twistedkv.config.invitations import InvitationToken, JoinRecord
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import COMPACT, MEMBER_ADD, MEMBER_PROMOTE, MEMBER_REMOVE, Method
@@ -42,6 +43,21 @@ class Administrator(Actor):
             deeds = [self._add]
         self.disconnect()
         await self.random.choice(deeds)()
+
+    def unable_to_join(self) -> list[int]:
+        """The members whose join was interrupted, and whose invitation has the dates of a wrong clock."""
+        return [
+            machine.member_id
+            for machine in self._cluster.belonging()
+            if machine.config.join
+            and JoinRecord.read(machine.config.data_dir) is None
+            and not is_valid_at(machine.config.join.invitation.certificate, self.world.clock.wall_s())
+        ]
+
+    async def try_to_remove(self, member_id: int) -> None:
+        with suppress(KVError):
+            await self._change("remove", MEMBER_REMOVE, pb.MemberRemoveRequest(ID=member_id))
+        self.disconnect()
 
     async def _transfer(self) -> None:
         """Ask any member to move the lead, as Raft allows it; the API would ask only the leader."""
