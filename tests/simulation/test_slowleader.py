@@ -11,7 +11,7 @@ from tests.simulation.slowness import SLOWNESS, move_away, starve
 from tests.support.selection import slow
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.raft.messages import MessageType
+from twistedkv.raft.messages import Message, MessageType
 from twistedkv.server.etcdfiles.writer import copy_state
 
 AIM_S = 30
@@ -265,6 +265,24 @@ class MoveBackoffTests(NearCase):
             leader.repair()
             move_away(world.machine("leader"))
             self.assertEqual(await moves_in(world, AIM_S), 1)
+
+        self.play(scenario)
+
+    @slow
+    def test_a_transfer_is_repeated_if_the_slow_leader_wins_its_election(self):
+        async def scenario(world, leader):
+            attempts_s = []
+
+            def elect_the_leader(message):
+                attempts_s.append(world.clock.seconds())
+                returned = Message(MessageType.TIMEOUT_NOW, message.sender, message.to, message.term + 1)
+                leader.member.cluster.replication.received(returned)
+
+            for machine in followers(world):
+                machine.member.cluster.replication.route(MessageType.TIMEOUT_NOW, elect_the_leader)
+            move_away(leader)
+            self.assertEqual(await moves_in(world, 60), 2)
+            self.assertEqual((attempts_s[1] - attempts_s[0]) // 10 * 10, 20)
 
         self.play(scenario)
 

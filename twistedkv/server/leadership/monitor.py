@@ -104,11 +104,14 @@ class LeaderMonitor:
             self.host.metrics.slow_leader_transfers += 1
 
     def _check_attempt(self, now_s: float) -> None:
-        """Notice that this leader's transfer has timed out, which Raft does not report."""
-        if not self._is_transferring or self._node.transferee:
+        """Notice that this leader's transfer has timed out, which Raft does not report.
+
+        A target that campaigns too late lacks the newer entries, so this member may also lead again in a later term.
+        """
+        if not self._is_transferring or self._node.transferee or not self._node.leader:
             return
         attempt, self._is_transferring = self._attempt, False
-        if attempt.term == self._node.term:
+        if self._node.leader == self._me:
             if attempt.backoff == 1:
                 self._backoff.until_s = now_s + FIRST_RETRY_S
             _log.warn(
