@@ -103,7 +103,10 @@ class Ordeal(Actor):
         moves = {machine: machine.member.metrics.slow_leader_transfers for machine in machines}
         if sum(moves.values()) > 1 or any(moves[machine] for machine in self._healthy):
             raise Violation(f"needless moves while this lasted: {self._name}: {list(moves.values())}")
-        if self.world.plan.has_extensions and not any(machine.leads for machine in self._healthy):
+        # Lost packets can make a transfer fail, and the wait until the next one can outlast the ordeal.
+        has_tried = any(machine.member.leadership.exchange.backoff.last.target for machine in machines)
+        is_excused = self._name == "member loses packets" and has_tried and not any(moves.values())
+        if self.world.plan.has_extensions and not is_excused and not any(machine.leads for machine in self._healthy):
             raise Violation(f"no healthy member leads: {self._name}")
 
     def _strike(self) -> None:
