@@ -69,8 +69,9 @@ class Ordeal(Actor):
         super().__init__(world, pause_s=0)
         self._name = name
         self._kind = KINDS.get(name) or Kind(SLOWNESS[name])
-        # Without extensions, a slow leader stays, as in etcd. Writes then take almost as long as the prober waits.
-        self._gap_s = 3 * GAP_S if name in SLOWNESS and not world.plan.has_extensions else GAP_S
+        self._loses_packets = name == "member loses packets"
+        # Until a leader that loses packets is replaced, writes take almost as long as the prober waits.
+        self._gap_s = 3 * GAP_S if self._loses_packets else GAP_S
         self._healthy: list[Machine] = list(world.machines.values())
         self._leases: dict[int, float] = {}  # by ID: when each was last renewed
 
@@ -105,7 +106,7 @@ class Ordeal(Actor):
             raise Violation(f"needless moves while this lasted: {self._name}: {list(moves.values())}")
         # Lost packets can make a transfer fail, and the wait until the next one can outlast the ordeal.
         has_tried = any(machine.member.leadership.exchange.backoff.last.target for machine in machines)
-        is_excused = self._name == "member loses packets" and has_tried and not any(moves.values())
+        is_excused = self._loses_packets and has_tried and not any(moves.values())
         if self.world.plan.has_extensions and not is_excused and not any(machine.leads for machine in self._healthy):
             raise Violation(f"no healthy member leads: {self._name}")
 
