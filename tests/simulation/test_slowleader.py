@@ -287,6 +287,18 @@ class MoveBackoffTests(NearCase):
         self.play(scenario)
 
     @slow
+    def test_a_transfer_has_not_failed_if_leadership_returns_at_once(self):
+        async def scenario(world, leader):
+            move_away(leader)
+            while not leader.member.metrics.slow_leader_transfers:
+                await world.sleep(0.05)
+            world.machine("leader").member.wal.node.transfer_leader(leader.member_id)
+            self.assertEqual(await moves_in(world, 60), 1)
+            self.assertTrue(leader.leads)
+
+        self.play(scenario)
+
+    @slow
     def test_failed_transfers_become_rare(self):
         async def scenario(world, leader):
             attempts_s = []

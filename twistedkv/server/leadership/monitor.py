@@ -83,7 +83,7 @@ class LeaderMonitor:
         if node.leader and node.term != self._term:
             self._term, self._better_for_s, self._probation_until_s = node.term, {}, -inf
             if node.leader != self._me:
-                self._accepted = None
+                self._accepted, self._is_transferring = None, False
             self._complete_move()
 
     def _complete_move(self) -> None:
@@ -108,17 +108,16 @@ class LeaderMonitor:
 
         A target that campaigns too late lacks the newer entries, so this member may also lead again in a later term.
         """
-        if not self._is_transferring or self._node.transferee or not self._node.leader:
+        if not self._is_transferring or self._node.transferee or self._node.leader != self._me:
             return
-        attempt, self._is_transferring = self._attempt, False
-        if self._node.leader == self._me:
-            if attempt.backoff == 1:
-                self._backoff.until_s = now_s + FIRST_RETRY_S
-            _log.warn(
-                "the leadership transfer to {target:x} timed out; the next one waits {seconds:.0f} s",
-                target=attempt.target,
-                seconds=self._backoff.until_s - now_s,
-            )
+        self._is_transferring = False
+        if self._attempt.backoff == 1:
+            self._backoff.until_s = now_s + FIRST_RETRY_S
+        _log.warn(
+            "the leadership transfer to {target:x} timed out; the next one waits {seconds:.0f} s",
+            target=self._attempt.target,
+            seconds=self._backoff.until_s - now_s,
+        )
 
     def _check(self) -> None:
         now_s = self.host.monotonic_s()
