@@ -28,7 +28,7 @@ COMMITS: Final = {
     "1.0.0": "4d4a38c1",
     "1.1.0": "ae6109bc",
     "1.2.0": "367bc753",
-    "1.3.0": "71fd251b",
+    "1.3.0": "677a3083",
 }
 _EXTRAS: Final = ("mysql", "postgres")  # pip only warns of one that a release lacks.
 _INSTALL_TIMEOUT_S: Final = 900
