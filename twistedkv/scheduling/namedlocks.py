@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Callable
+from weakref import WeakKeyDictionary
 
 from twisted.internet.defer import DeferredLock
 
@@ -12,20 +14,26 @@ class _OwnedLock(DeferredLock):
 
 
 class NamedLocks:
-    """Locks that are identified by a group and a name. Callers get a lock in the order of their requests."""
+    """Locks that are identified by a group and a name. Waiting callers get a lock in the order of their ranks."""
 
     def __init__(self) -> None:
         self._groups: dict[object, dict[bytes, _OwnedLock]] = {}
+        self._ranks = WeakKeyDictionary[object, int]()  # The keys are the Deferreds of the waiting callers.
 
     def owner(self, group: object, name: bytes) -> object:
         """The owner of a lock, or None if it is free."""
         lock = self._groups.get(group, {}).get(name)
         return lock and lock.owner
 
-    async def acquire(self, group: object, name: bytes, owner: object) -> Callable[[], None]:
+    async def acquire(self, group: object, name: bytes, owner: object, rank: int = 0) -> Callable[[], None]:
         """Wait for a lock, and return the function that releases it."""
         locks = self._groups.setdefault(group, {})
-        lock = await locks.setdefault(name, _OwnedLock()).acquire()
+        lock = locks.setdefault(name, _OwnedLock())
+        acquiring = lock.acquire()
+        if not acquiring.called:
+            self._ranks[acquiring] = rank
+            insort(lock.waiting, lock.waiting.pop(), key=self._ranks.__getitem__)
+        await acquiring
         lock.owner = owner
 
         def release() -> None:

@@ -254,6 +254,16 @@ class BlockingClientTests(ServerCase):
                 other.submit(lock.release).result()
                 self.assertEqual(self.kv.count("job/"), 0)
 
+    def test_new_lock_object_waits_while_the_program_has_that_of_the_holder(self) -> None:
+        with self.kv.lease(60) as lease:
+            holder = self.kv.lock("job", lease)
+            holder.acquire()
+            self.assertRaises(TimeoutError, self.kv.lock("job", lease).acquire, 0.1)
+            with holder, self.kv.lock("job", lease, timeout_s=HANG_S) as inner:
+                self.assertEqual(inner.revision, holder.revision)
+            for _ in range(3):
+                self.assertIs(self.kv.lock("job", lease).acquire(HANG_S), True)
+
     def test_mirror_starts_when_it_is_read(self) -> None:
         """A mirror starts when it is first read. Its callback may use the client."""
         copied: SimpleQueue[int] = SimpleQueue()

@@ -8,13 +8,13 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from math import inf
 from typing import Final, cast
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet, ref
 
 from twisted.internet import defer
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.client.awaitable import AwaitableDeferred, coroutine_function, returns_deferred, runs_in_reactor
+from twistedkv.client.awaitable import AwaitableDeferred, coroutine_function, returns_deferred
 from twistedkv.client.concurrency.callers import SEQUENCE, LockCaller
 from twistedkv.client.concurrency.contender import Contender
 from twistedkv.client.concurrency.lease import Lease
@@ -40,19 +40,29 @@ class LockLostError(KVError):
 
 @dataclass
 class _Acquisition:
-    """One acquisition of a lock. A holder that acquires the lock again shares it, also through another object."""
+    """One acquisition of a lock. It refers to lock objects weakly, to see whether the program still has them."""
 
     caller: LockCaller
-    lock: Lock
+    lock: ref[Lock]  # The object that has acquired the lock first.
     has_waited: bool  # Whether another thread or task came first.
     revision: int = 0  # It is 0 unless the lock is held.
     blocks: set[LockCaller] = field(default_factory=set)
     is_contested: bool = False  # Whether a task that a block has started has failed to acquire the lock.
+    objects: WeakSet[Lock] = field(default_factory=WeakSet)  # All objects that share this acquisition.
+    has_warned: bool = False  # Whether a possible second holder was logged. A loop would otherwise fill the log.
     release_local: Callable[[], None] = field(init=False)
+
+    def encloses(self, caller: LockCaller) -> bool:
+        """Whether the call comes from an open ``with`` block of the holder."""
+        return any(caller.is_within(block) for lock in self.objects for block in lock._blocks)
+
+    def admits(self, lock: Lock, caller: LockCaller) -> bool:
+        """Whether the holder's thread or task may share this acquisition through ``lock``."""
+        return lock in self.objects or not self.objects or self.encloses(caller)
 
     def belongs_to(self, block: LockCaller, lock: Lock) -> bool:
         if block in self.blocks:
-            return self.caller.is_block or self.lock is lock
+            return self.caller.is_block or self.lock() is lock
         # The block has released the lock early. It may have acquired it again, also through wait_for or to_thread.
         is_helper = not self.has_waited and (self.caller.task is None or self.caller.has_ended)
         return self.caller.is_within(block) and (self.caller.context is block.context or is_helper)
@@ -64,8 +74,9 @@ class Lock(Contender):
     Clients get the lock in the order in which they requested it. Threads and tasks that share the object or its lease
     exclude each other, too. It is compatible with ``tkv lock``, ``etcdctl lock`` and the locks of etcd's clients.
 
-    The lock is not reentrant, unless you have passed a lease. Then a blocking :meth:`acquire` by its holder succeeds,
-    also through another object. The lock is held until the first :meth:`release`, or the end of the outermost block.
+    The lock is not reentrant, unless you have passed a lease. Then a blocking :meth:`acquire` by its holder succeeds.
+    Another object waits for the holder, except inside the holder's ``with`` block, or if the holder's object no longer
+    exists. The lock is held until the first :meth:`release`, or the end of the outermost block.
 
     Args:
         lease: the one with ``lease_id``, if it can tell whether it is alive.
@@ -203,13 +214,17 @@ class Lock(Contender):
 
     async def _take(self, caller: LockCaller, wait: bool) -> bool:
         held = self._acquisition or self._local_owner
-        if held and held.revision and held.caller.context is caller.context and await self._can_reenter(held):
+        is_holder = held and held.revision and held.caller.context is caller.context
+        # `admits` comes after the request, because until then the stack of the previous call may keep its object alive.
+        if held and is_holder and await self._can_reenter(held) and held.admits(self, caller):
             if not wait:  # A try takes only a free lock, because the holder may have handed it to a worker.
                 return False
-            if (caller.is_pooled or (runs_in_reactor() and held.lock is not self)) and not held.blocks:
+            if (caller.is_pooled or not held.objects) and not (held.blocks or held.has_warned):
+                held.has_warned = True
                 self._warn("is acquired again by its thread, so two jobs or callbacks may now hold it")
-        elif not await self._take_anew(held := _Acquisition(caller, self, bool(self._local_owner)), wait):
+        elif not await self._take_anew(held := _Acquisition(caller, ref(self), bool(self._local_owner)), wait):
             return False
+        held.objects.add(self)
         self._last, self.revision = held, held.revision
         if caller.is_block:
             self._blocks.append(caller)
@@ -221,11 +236,12 @@ class Lock(Contender):
         if new.has_waited and not wait:
             return False
         # On a given lease, the holder may be waiting for this caller, as in a nested wait_for.
-        text = "is still waiting for another thread or task with the same lease"
+        text = "is still waiting for another thread or task with the same lease, or for another lock object"
         is_shared = new.has_waited and self._local_group == self._lease_id
         timer = self._channel.reactor.callLater(_LONG_WAIT_S, self._warn, text) if is_shared else None
         try:
-            new.release_local = await self._channel.local_locks.acquire(self._local_group, self._prefix, new)
+            locks = self._channel.local_locks
+            new.release_local = await locks.acquire(self._local_group, self._prefix, new, new.caller.sequence)
         except LeaseNotFoundError:
             raise LockLostError from None
         finally:
@@ -269,7 +285,8 @@ class Lock(Contender):
     @returns_deferred
     async def _release(self, held: _Acquisition | None) -> None:
         if held and held.revision:
-            held.lock.revision, self.revision, held.revision = 0, held.revision, 0
+            (held.lock() or self).revision = 0
+            self.revision, held.revision = held.revision, 0
             try:
                 await self._delete_key()
             finally:

@@ -1,6 +1,7 @@
 """The results of ``acquire``, and locks whose object or lease is shared."""
 
 import asyncio
+import gc
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context, copy_context
 from datetime import timedelta
@@ -297,6 +298,7 @@ class SharedLeaseTests(LockCase):
         self.assertTrue(self.holds(self.acquired(self.holder)))
 
     def test_holder_acquires_through_a_new_object(self):
+        self.run_now(self.holder.__aenter__())
         self.assertTrue(self.holds(self.acquired(self.other)))
         self.assertEqual(self.other.revision, self.holder.revision)
         self.run_now(self.other.release())
@@ -311,8 +313,9 @@ class SharedLeaseTests(LockCase):
         self.assertEqual((self.keys(), self.holder.is_held), ([], False))
 
     def test_block_of_a_new_object_leaves_the_lock_held(self):
-        self.run_now(self.run_now(self.other.__aenter__()).__aexit__())
-        self.assertTrue(self.holds(self.holder))
+        held, self.holder = self.holder.held, None
+        self.run_now(self.successResultOf(self.warned(self.other.__aenter__)).__aexit__())
+        self.assertTrue(self.run_now(self.kv.txn([held])))
 
     def test_long_wait_on_the_own_lease_is_logged(self):
         self.run_now(self.holder.release())
@@ -328,4 +331,82 @@ class SharedLeaseTests(LockCase):
         self.run_now(self.holder.release())
         pool = self.enterContext(ThreadPool(1))
         self.run_now(pool.apply(self.holder.acquire))
-        self.assertTrue(self.successResultOf(self.warned(pool.apply, self.other.acquire)))
+        self.assertTrue(self.successResultOf(self.warned(pool.apply, self.holder.acquire)))
+
+
+class NewObjectTests(LockCase):
+    """One caller makes an object for each job. The garbage collector is off, because it may run at any time or never."""
+
+    def setUp(self):
+        super().setUp()
+        if gc.isenabled():
+            gc.disable()
+            self.addCleanup(gc.enable)
+
+    def new(self):
+        return self.kv.lock("job", self.lease)
+
+    def assertWaitsFor(self, holder, acquire):
+        with self.one_warning():
+            waiting = self.begin(acquire(lock := self.new()))
+            self.cluster.advance(12)
+        self.assertNoResult(waiting)
+        self.assertEqual((self.holds(holder), self.holds(lock)), (True, False))
+        revision = holder.revision
+        self.run_now(Context().run(holder.release))
+        self.successResultOf(waiting)
+        self.assertGreater(lock.revision, revision)
+        self.run_now(lock.release())
+
+    def test_waits_for_the_holder(self):
+        self.assertWaitsFor(self.acquired(self.new()), lambda lock: lock.acquire())
+        self.assertWaitsFor(self.acquired(self.new()), lambda lock: lock.__aenter__())
+
+    def test_next_job_of_a_pool_waits(self):
+        pool, holder = self.enterContext(ThreadPool(1)), self.new()
+        self.run_now(pool.apply(holder.acquire))
+        self.assertWaitsFor(holder, lambda lock: pool.apply(lock.acquire))
+
+    def test_try_fails(self):
+        holder = self.acquired(self.new())
+        self.assertIs(self.run_now(self.new().acquire(False)), False)
+        self.assertTrue(self.holds(holder))
+
+    def test_jobs_keep_their_order(self):
+        holder, second, third = self.acquired(self.new()), self.new(), self.new()
+        _, _, waiting = second.acquire(), holder.release(), self.begin(third.acquire())
+        self.assertEqual((second.is_held, third.is_held), (True, False))
+        self.run_now(second.release())
+        self.successResultOf(waiting)
+
+    def test_joins_inside_a_block_that_has_acquired_again(self):
+        holder = self.run_now(self.new().__aenter__())
+        self.run_now(holder.release())
+        self.assertEqual(self.acquired(holder).revision, self.acquired(self.new()).revision)
+
+    def test_waits_inside_a_block_that_has_released(self):
+        block = self.run_now(self.new().__aenter__())
+        self.run_now(block.release())
+        self.assertWaitsFor(self.acquired(self.new()), lambda lock: lock.acquire())
+
+    def test_loop_that_keeps_no_object_is_logged_once(self):
+        async def rounds():
+            return [await self.new().acquire() for _ in range(4)]
+
+        self.assertEqual(self.successResultOf(self.warned(rounds)), [True] * 4)
+
+    def test_only_one_object_replaces_the_holder(self):
+        self.acquired(self.new())
+        first, second = self.new(), self.new()
+        first.acquire()
+        waiting = self.warned(second.acquire)
+        self.assertEqual((first.is_held, second.is_held), (True, False))
+        self.run_now(first.release())
+        self.successResultOf(waiting)
+
+    def test_other_task_waits_although_the_object_is_gone(self):
+        self.acquired(self.new())
+        waiting = self.begin(Context().run(self.new().acquire))
+        self.assertNoResult(waiting)
+        self.run_now(self.new().release())
+        self.successResultOf(waiting)
