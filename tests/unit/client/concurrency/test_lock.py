@@ -335,7 +335,7 @@ class SharedLeaseTests(LockCase):
 
 
 class NewObjectTests(LockCase):
-    """One caller makes an object for each job. The garbage collector is off, because it may run at any time or never."""
+    """One caller makes an object for each job. The garbage collector is off, because programs cannot rely on it."""
 
     def setUp(self):
         super().setUp()
