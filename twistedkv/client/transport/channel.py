@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from copy import copy
 from functools import partial
 from math import inf
@@ -38,6 +39,7 @@ from twistedkv.errors import (
     UserEmptyError,
     error_of,
 )
+from twistedkv.pb import methods
 from twistedkv.pb.methods import AUTHENTICATE, MEMBER_LIST, Method, Q, R
 from twistedkv.pb.rpc_pb2 import AuthenticateRequest, MemberListRequest, RangeRequest
 from twistedkv.protocols.grpc.client import DEFAULT_LIMITS, MessageLimits, Metadata
@@ -65,9 +67,15 @@ _LONGEST_PAUSE_S: Final = 1.0
 # A rate-limited call waits for at most this share of its timeout. A later attempt might time out, which would leave its
 # outcome uncertain.
 _WAITING_SHARE: Final = 0.8
+_NEW_TOKEN_WAIT_S: Final = 1.0  # A call that has a doubted token waits at most this long for a new one.
 # After these errors, the client logs in again, and gets a new token or learns that it needs none. Source: etcd
 # client/v3/retry_interceptor.go
 _TOKEN_ERRORS: Final = (InvalidAuthTokenError, OldAuthRevisionError, UserEmptyError)
+# These methods concern the member that receives the call.
+_MEMBER_METHODS: Final = frozenset(
+    {methods.STATUS, methods.DEFRAGMENT, methods.SNAPSHOT, methods.HASH, methods.HASH_KV}
+    | {methods.MOVE_LEADER, methods.INSPECT, methods.REHEARSE}
+)
 
 T = TypeVar("T")
 
@@ -151,6 +159,8 @@ class Channel:
         # None means that the channel must log in first. "" means that authentication is disabled.
         self._token = token or None
         self._token_source: GrpcClient | None = None  # The connection of the last login.
+        self._is_token_doubted = False  # Whether the next call begins a login; see _doubt_token().
+        self._has_local_timeout = False  # Whether a call that needs no quorum has caused that doubt.
         self._members = members
         # This is an attribute, so that the channels from only() share it.
         self.expected_cluster: Callable[[Endpoint], int] = self._expected_cluster
@@ -231,7 +241,7 @@ class Channel:
         refusals = 0
         while True:
             try:
-                call = self._try_all(ask, method.repeatable, until_s)
+                call = self._try_all(ask, method, until_s, request)
                 return method.decode(await (latency.timed(call, began_s) if method in TIMED_METHODS else call))
             except PermissionDeniedError as error:
                 raise with_denied_keys(error, request) from None
@@ -261,7 +271,7 @@ class Channel:
                 limits=self.limits,
             )
 
-        return await self._try_all(begin, True, self.reactor.seconds() + self.timeout_s)
+        return await self._try_all(begin, method, self.reactor.seconds() + self.timeout_s)
 
     def reconnect(self) -> None:
         """Make the next calls on new connections, with the files as they are now.
@@ -327,13 +337,14 @@ class Channel:
             if link.client is client:
                 self._selector.timed_out(link)
 
-    def _doubt_token(self, client: GrpcClient) -> None:
-        """Log in again after a timeout, unless the token is from this connection.
+    def _doubt_token(self, client: GrpcClient, is_local: bool = False) -> None:
+        """Try one login after a timeout, unless the token is from this connection.
 
-        A server delays a call until it has applied the Raft index in the token, and a restore resets that index.
+        A server delays a call until it has applied the Raft index in the token, and a restore resets that index. But a
+        login needs a quorum, so the token stays in use until there is a new one.
         """
         if self._login is not None and self._token and client is not self._token_source:
-            self._token = None
+            self._is_token_doubted, self._has_local_timeout = True, is_local
 
     def _avoid(self, client: GrpcClient) -> None:
         """Make the next calls on another server, if ``client`` is the connection in use."""
@@ -341,7 +352,11 @@ class Channel:
             self._selector.use_next(self._selector.current)
 
     async def _try_all(
-        self, ask: Callable[[GrpcClient, Metadata], Awaitable[T]], repeatable: bool, until_s: float
+        self,
+        ask: Callable[[GrpcClient, Metadata], Awaitable[T]],
+        method: Method[Q, R],
+        until_s: float,
+        request: Q | None = None,
     ) -> T:
         """Call ``ask`` with a connection, on one server after the other, until it succeeds or time is up."""
         search = _Search(self, self._selector, until_s, self._advice)
@@ -354,6 +369,8 @@ class Channel:
             try:
                 if self._login is not None and self._token is None:
                     await self._await_login(link, client, until_s)
+                elif self._is_token_doubted:
+                    await self._try_login(link, client, until_s, _is_local(method, request))
                 return await ask(client, (API_VERSION, ("token", self._token)) if self._token else (API_VERSION,))
             except KVError as error:
                 known = error_of(error.code, error.text) if isinstance(error, RPCError) else error
@@ -363,12 +380,13 @@ class Channel:
                 renewed = True
                 continue
             if known.code == Code.DEADLINE_EXCEEDED:
-                self._doubt_token(client)
+                self._doubt_token(client, _is_local(method, request))
                 self._selector.timed_out(link)
                 raise search.timeout_error(link, known)
             nothing_done = has_done_nothing(known)
             if known.code in SERVER_FAILED or nothing_done:
                 self._selector.use_next(link)
+            repeatable = method.repeatable or request is None  # A stream has not sent a request yet.
             if not (nothing_done or (known.code == Code.UNAVAILABLE and repeatable)):
                 raise known
             search.failed(link, known)
@@ -405,6 +423,13 @@ class Channel:
 
         return ReloadingContext(tls, self.reactor, load)
 
+    async def _try_login(self, link: ServerLink, client: GrpcClient, until_s: float, is_local: bool) -> None:
+        """Wait briefly for a new token. A call that needs no quorum does not wait, unless such a call has timed out."""
+        now_s = self.reactor.seconds()
+        wait_s = 0 if is_local and not self._has_local_timeout else min(_NEW_TOKEN_WAIT_S, (until_s - now_s) / 2)
+        with suppress(KVError):
+            await self._await_login(link, client, now_s + wait_s)
+
     async def _await_login(self, link: ServerLink, client: GrpcClient, until_s: float) -> None:
         """Wait for a token. The login continues without this call, because it may take longer than any call waits."""
         waiting = link.login.join(partial(self._log_in, client))
@@ -433,6 +458,8 @@ class Channel:
         else:
             self._token = AUTHENTICATE.response.FromString(reply).token
             self._token_source = client
+        finally:
+            self._is_token_doubted = False
 
 
 class _Search:
@@ -512,6 +539,13 @@ class _Search:
         if isinstance(error, ConnectError):
             return error.permanent or not self._channel.wait_for_ready
         return isinstance(error, WRONG_SERVER)
+
+
+def _is_local(method: Method[Q, R], request: Q | None) -> bool:
+    """Whether a member answers the call without a quorum."""
+    if isinstance(request, MemberListRequest):
+        return not request.linearizable
+    return method in _MEMBER_METHODS or (isinstance(request, RangeRequest) and request.serializable)
 
 
 def _closed_error() -> KVError:

@@ -49,6 +49,9 @@ GET_K = RangeRequest(key=b"k")
 PUT_K = PutRequest(key=b"k", value=b"v")
 
 
+_SERIALIZABLE = RangeRequest(key=b"k", serializable=True)
+
+
 class ChannelCase(MemoryClusterCase):
     def get(self, channel: Channel, **options: Any) -> Deferred[RangeResponse]:
         return self.begin(channel.unary(RANGE, GET_K, **options))
@@ -360,6 +363,53 @@ class LoginTests(ChannelCase):
             self.cluster.advance(1)
         self.assertEqual(len(self.logins), 1)
         self.successResultOf(self.get(user))
+
+    def test_new_login_after_a_restore_for_serializable_reads(self) -> None:
+        self.serve(RANGE, lambda call: call.reply(b"") if call.head.metadata["token"] == self.valid else None)
+        self.run_now(self.user.unary(RANGE, _SERIALIZABLE))
+        self.valid = "restored"
+        self.cluster.stop(1)
+        call = self.begin(self.user.unary(RANGE, _SERIALIZABLE))
+        self.cluster.advance(6)
+        self.assertCode(call, Code.DEADLINE_EXCEEDED)
+        self.run_now(self.user.unary(RANGE, _SERIALIZABLE))
+
+    def time_out_without_quorum(self) -> list[Call]:
+        """Fail over to a server that answers only serializable reads. Returns the list of its pending logins."""
+        self.successResultOf(self.get(self.user))
+        logins: list[Call] = []
+        self.serve(AUTHENTICATE, logins.append)
+        self.serve(RANGE, lambda call: RangeRequest.FromString(call.message).serializable and self._range(call))
+        self.cluster.stop(1)
+        call = self.get(self.user)
+        self.cluster.advance(6)
+        self.assertCode(call, Code.DEADLINE_EXCEEDED)
+        return logins
+
+    def test_token_is_kept_until_a_login_succeeds(self) -> None:
+        logins = self.time_out_without_quorum()
+        for channel in self.user, self.user, self.user.only(self.user.endpoints[1]):
+            self.run_now(channel.unary(RANGE, _SERIALIZABLE))
+        self.run_now(channel.close())
+        self._login(logins[0])
+        self.cluster.pump()
+        self.run_now(self.user.unary(RANGE, _SERIALIZABLE))
+        self.assertEqual(len(logins), 2)  # The second one is that of the other channel.
+
+    def test_a_timeout_causes_one_login_even_if_that_fails(self) -> None:
+        logins = self.time_out_without_quorum()
+        for _ in range(3):
+            self.run_now(self.user.unary(RANGE, _SERIALIZABLE))
+            self.cluster.advance(6)
+        self.assertEqual(len(logins), 1)
+
+    def test_other_calls_use_the_old_token_if_the_login_is_slow(self) -> None:
+        self.serve(PUT, self._range)
+        self.time_out_without_quorum()
+        calls = [self.begin(self.user.unary(PUT, PutRequest(), timeout_s)) for timeout_s in (0.4, 60)]
+        self.cluster.advance(1.1)
+        for call in calls:
+            self.successResultOf(call)
 
     def test_wrong_password(self) -> None:
         """If the login is refused, the call fails with its error, and is not repeated."""
