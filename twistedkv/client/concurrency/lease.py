@@ -36,6 +36,7 @@ from twistedkv.scheduling.backoff import Backoff
 
 _RENEWALS_PER_TTL: Final = 3  # Renewing this often leaves time for another attempt on another server.
 _PAUSE_S: Final = 0.1  # The first pause between attempts, without jitter.
+_BATCHING_S: Final = 0.05  # A follower may delay a renewal for this long, to forward it together with others.
 _WAKE_S: Final = 1.0  # A lost lease is reported within this time after a suspended machine resumes.
 
 _log = Logger()
@@ -242,4 +243,4 @@ class _Renewal:
             self.drop_stream()
             self._stream = await self._channel.stream(LEASE_KEEP_ALIVE, require_leader=True)
         self._stream.send(LeaseKeepAliveRequest(ID=self._id))
-        return await self._channel.latency.timed(self._stream.__anext__(), self._clock.seconds())
+        return await self._channel.latency.timed(self._stream.__anext__(), self._clock.seconds(), _BATCHING_S)

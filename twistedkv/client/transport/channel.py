@@ -88,7 +88,7 @@ class Channel:
     It uses one server until that fails, and then the first one that responds. A call that the server may have carried
     out is repeated only if that is harmless. A call that was refused without any effect, for example by a learner, goes
     to the next server. One that was refused for its user's rate waits, and is repeated. Use it in the reactor's thread.
-    It also leaves a server that is much slower than another one.
+    It also leaves a server that is much slower than another one, except for calls about one member, such as its status.
 
     Args:
         endpoints: addresses of the cluster's servers.
@@ -266,8 +266,8 @@ class Channel:
                 method,
                 client,
                 (*metadata, *more),
-                error_of=partial(self._stream_error, client),
-                avoid_server=partial(self._abandon, client),
+                error_of=partial(self._stream_error, method, client),
+                avoid_server=partial(self._abandon, method, client),
                 limits=self.limits,
             )
 
@@ -318,7 +318,7 @@ class Channel:
         self._members.update(self.endpoints, response)
         await self._selector.update(self.known_endpoints)
 
-    def _stream_error(self, client: GrpcClient, code: int, text: str) -> KVError:
+    def _stream_error(self, method: Method[Q, R], client: GrpcClient, code: int, text: str) -> KVError:
         """Return the error for a failed stream, after taking account of it for the next calls."""
         if self._closed:
             return _closed_error()
@@ -326,16 +326,17 @@ class Channel:
             return client.lost_reason
         error = error_of(Code(code), text)
         self.refused(error)
-        if error.code == Code.UNAVAILABLE or has_done_nothing(error):
-            self._avoid(client)
+        selector = self._selector_for(method)
+        if (error.code == Code.UNAVAILABLE or has_done_nothing(error)) and selector.current.client is client:
+            selector.use_next(selector.current)
         return error
 
-    def _abandon(self, client: GrpcClient) -> None:
+    def _abandon(self, method: Method[Q, R], client: GrpcClient) -> None:
         """Handle a stream on this connection that has got no answer in time."""
         self._doubt_token(client)
         for link in self._selector.links:
             if link.client is client:
-                self._selector.timed_out(link)
+                self._selector_for(method).timed_out(link)
 
     def _doubt_token(self, client: GrpcClient, is_local: bool = False) -> None:
         """Try one login after a timeout, unless the token is from this connection.
@@ -346,10 +347,8 @@ class Channel:
         if self._login is not None and self._token and client is not self._token_source:
             self._is_token_doubted, self._has_local_timeout = True, is_local
 
-    def _avoid(self, client: GrpcClient) -> None:
-        """Make the next calls on another server, if ``client`` is the connection in use."""
-        if self._selector.current.client is client:
-            self._selector.use_next(self._selector.current)
+    def _selector_for(self, method: Method[Q, R]) -> LinkSelector:
+        return self._selector.for_member_calls if method in _MEMBER_METHODS else self._selector
 
     async def _try_all(
         self,
@@ -359,10 +358,11 @@ class Channel:
         request: Q | None = None,
     ) -> T:
         """Call ``ask`` with a connection, on one server after the other, until it succeeds or time is up."""
-        search = _Search(self, self._selector, until_s, self._advice)
+        selector = self._selector_for(method)
+        search = _Search(self, selector, until_s, self._advice)
         renewed = False
         while True:
-            link = self._selector.current
+            link = selector.current
             client = link.ready_client
             if client is None or link in search.tried or self._closed:
                 link, client = await search.next_server()
@@ -381,11 +381,11 @@ class Channel:
                 continue
             if known.code == Code.DEADLINE_EXCEEDED:
                 self._doubt_token(client, _is_local(method, request))
-                self._selector.timed_out(link)
+                selector.timed_out(link)
                 raise search.timeout_error(link, known)
             nothing_done = has_done_nothing(known)
             if known.code in SERVER_FAILED or nothing_done:
-                self._selector.use_next(link)
+                selector.use_next(link)
             repeatable = method.repeatable or request is None  # A stream has not sent a request yet.
             if not (nothing_done or (known.code == Code.UNAVAILABLE and repeatable)):
                 raise known

@@ -8,11 +8,11 @@ server answers it only if it reaches the leader and has caught up.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from math import inf
 from random import Random
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
@@ -37,9 +37,11 @@ _BLOCKED_S: Final = 0.02  # If a timer is later than this, the client's event lo
 _SAMPLE_INTERVAL_S: Final = 0.5
 _SAMPLES: Final = 12
 _SLOW_SAMPLES: Final = 4  # This is less than half, because lost packets delay only some calls.
-_START_DELAY_S: Final = (1.0, 8.0)
+_START_DELAY_S: Final = (1.0, 12.0)  # All clients notice an overload at once, and must not all connect at once.
 _CANDIDATES: Final = 4
 _ROUNDS: Final = 36
+_MIN_ROUNDS: Final = 24  # A comparison can end after these, if its result is clear.
+_OWN_PROBES: Final = 8  # One of these must be slow, or no other server is asked.
 _ROUND_PAUSE_S: Final = 0.4  # Pauses are random up to this, so that they cannot match the period of a CPU limit.
 _COMPARISON_S: Final = 14.0  # A very slow server gets fewer rounds.
 _PROBE_TIMEOUT_S: Final = 1.0
@@ -64,7 +66,7 @@ class MonitoredChannel(Protocol):
     def only(self, endpoint: Endpoint, wait_for_ready: bool) -> AbstractAsyncContextManager[MonitoredChannel]:
         """A channel to one server."""
 
-    async def unary(self, method: Method[Q, R], request: Q, timeout_s: float) -> R:
+    async def unary(self, method: Method[Q, R], request: Q, timeout_s: float, *, on_send: Callable[[], None]) -> R:
         """Make a call."""
 
 
@@ -74,8 +76,26 @@ def is_clearly_faster(candidate_s: Sequence[float], current_s: Sequence[float]) 
     return _wins(candidate_s, current_s) >= needed and _FACTOR * sum(candidate_s) < sum(current_s)
 
 
+def _may_win(candidate_s: Sequence[float], current_s: Sequence[float], slowest_s: float) -> bool:
+    """Whether further rounds are worthwhile. ``slowest_s`` is the current server's longest time before the rounds."""
+    rounds, third = len(current_s), _ROUNDS // 3
+    if rounds % third == 0 and not _wins(candidate_s[-third:], current_s[-third:]):
+        return False  # The advantage must show in each third of the rounds.
+    slow_rounds = rounds - _wins(candidate_s, [max(each, slowest_s) for each in current_s])
+    return _wins(candidate_s, current_s) >= _WINS_PER_LOSS * slow_rounds
+
+
 def _wins(own_s: Sequence[float], other_s: Sequence[float]) -> int:
-    return sum(other > max(_FACTOR * own, own + _SLOW_S) for own, other in zip(own_s, other_s, strict=True))
+    return sum(map(_is_ahead, own_s, other_s))
+
+
+def _is_ahead(own_s: float, other_s: float) -> bool:
+    return other_s > max(_FACTOR * own_s, own_s + _SLOW_S)
+
+
+class _SlowCall(NamedTuple):
+    link: ServerLink
+    took_s: float
 
 
 class LatencyMonitor:
@@ -92,16 +112,18 @@ class LatencyMonitor:
         self._clock = channel.reactor
         self.traffic_bytes = 0
         self.settled_s = -inf
-        self._samples: deque[ServerLink | None] = deque(maxlen=_SAMPLES)  # The server of each call, if it was slow.
+        self._samples: deque[_SlowCall | None] = deque(maxlen=_SAMPLES)  # None stands for a fast call.
         self._next_sample_s = self._next_comparison_s = -inf
         self._comparing: Deferred[None] | None = None
-        self._after_staying = Backoff(30, 900, channel.random)
+        self._after_staying = Backoff(44, 900, channel.random)
         # Load follows the clients, so their next server may soon look just as slow.
         self._after_moving = Backoff(600, 86_400, channel.random)
 
-    def timed(self, call: Awaitable[T], now_s: float) -> Awaitable[T]:
-        """Return what to await instead of ``call``."""
-        return call if now_s < self._next_sample_s or len(self._selector.links) == 1 else self._sample(call)
+    def timed(self, call: Awaitable[T], now_s: float, allowance_s: float = 0) -> Awaitable[T]:
+        """Return what to await instead of ``call``. ``allowance_s`` is how long a server may delay it on purpose."""
+        if now_s < self._next_sample_s or len(self._selector.links) == 1:
+            return call
+        return self._sample(call, now_s, _SLOW_S + allowance_s)
 
     async def stop(self) -> None:
         """End a comparison in progress, and start no other."""
@@ -110,12 +132,12 @@ class LatencyMonitor:
             comparing.cancel()
             await comparing
 
-    async def _sample(self, call: Awaitable[T]) -> T:
+    async def _sample(self, call: Awaitable[T], began_s: float, limit_s: float) -> T:
         clock, link, before_bytes = self._clock, self._selector.current, self.traffic_bytes
         self._next_sample_s = inf
         late_s: list[float] = []
-        due_s = clock.seconds() + _SLOW_S
-        timer = clock.callLater(_SLOW_S, lambda: late_s.append(clock.seconds() - due_s))
+        due_s = clock.seconds() + limit_s
+        timer = clock.callLater(limit_s, lambda: late_s.append(clock.seconds() - due_s))
         try:
             return await call
         finally:
@@ -123,20 +145,25 @@ class LatencyMonitor:
                 timer.cancel()
             self._next_sample_s = clock.seconds() + _SAMPLE_INTERVAL_S
             is_slow = late_s and late_s[0] < _BLOCKED_S and self.traffic_bytes - before_bytes < _BUSY_BYTES
-            self._samples.append(link if is_slow else None)
-            if self._samples.count(link) >= _SLOW_SAMPLES and clock.seconds() >= self._next_comparison_s:
+            self._samples.append(_SlowCall(link, clock.seconds() - began_s) if is_slow else None)
+            if len(self._slow_times_s(link)) >= _SLOW_SAMPLES and clock.seconds() >= self._next_comparison_s:
                 comparing = Deferred.fromCoroutine(self._try_to_leave(link))
                 self._comparing = comparing.addErrback(lambda failure: failure.trap(CancelledError) and None)
 
+    def _slow_times_s(self, link: ServerLink) -> list[float]:
+        return [sample.took_s for sample in self._samples if sample and sample.link is link]
+
     async def _try_to_leave(self, slow: ServerLink) -> None:
         clock, selector, backoff = self._clock, self._selector, self._after_staying
-        if clock.seconds() > self._next_comparison_s + _CALM_S:
+        began_s, slowest_s = clock.seconds(), max(self._slow_times_s(slow))
+        idle_s, self._next_comparison_s = began_s - self._next_comparison_s, inf
+        if idle_s > _CALM_S:
             self._after_staying.reset()
             self._after_moving.reset()
-        self._next_comparison_s = inf
-        await deferLater(clock, self._channel.random.uniform(*_START_DELAY_S))
-        has_recovered = slow is selector.current and slow not in self._samples
-        if not has_recovered and (faster := await self._faster_than(slow)):
+        if idle_s > max(_START_DELAY_S):  # Otherwise a pause has just ended, which was random, too.
+            await deferLater(clock, self._channel.random.uniform(*_START_DELAY_S))
+        has_recovered = slow is selector.current and not self._slow_times_s(slow)
+        if not has_recovered and (faster := await self._faster_than(slow, slowest_s)):
             # A timeout may have moved the calls meanwhile, but not the streams. Otherwise choose at random, because all
             # clients together might overload the fastest server.
             link = selector.current if selector.current in faster else self._channel.random.choice(faster)
@@ -144,29 +171,57 @@ class LatencyMonitor:
                 await link.connected()
                 if selector.current in (slow, link) and link in selector.links:
                     _log.info("leaving {slow}, because {fast} is much faster", slow=slow.endpoint, fast=link.endpoint)
-                    selector.current, backoff, self.settled_s = link, self._after_moving, clock.seconds() + _SETTLE_S
+                    backoff, self.settled_s = self._after_moving, clock.seconds() + _SETTLE_S
+                    selector.leave_for(link)
                     slow.drain()
-        self._next_comparison_s = clock.seconds() + backoff.failed()
+        self._samples.clear()  # So a client that makes few calls also compares rarely.
+        self._next_comparison_s = began_s + backoff.failed()
 
-    async def _faster_than(self, slow: ServerLink) -> list[ServerLink]:
-        """Compare servers on separate connections, on which neither errors nor queues are shared with other calls."""
-        random, others = self._channel.random, [link for link in self._selector.links if link is not slow]
+    async def _faster_than(self, slow: ServerLink, slowest_s: float) -> list[ServerLink]:
+        """Compare servers on separate connections, on which neither errors nor queues are shared with other calls.
+
+        Each step ends the comparison as soon as it can, because the whole cluster may be overloaded.
+        """
         async with AsyncExitStack() as stack:
-            current, *candidates = [
-                _LatencyProbe(link, await stack.enter_async_context(self._channel.only(link.endpoint, False)))
-                for link in (slow, *random.sample(others, min(len(others), _CANDIDATES)))
-            ]
-            await all_of([Deferred.fromCoroutine(each.connect()) for each in (current, *candidates)])
-            candidates = [each for each in candidates if each.cluster_id and each.cluster_id == current.cluster_id]
-            until_s = self._clock.seconds() + _COMPARISON_S
-            while candidates and len(current.times_s) < _ROUNDS and self._clock.seconds() < until_s:
-                await deferLater(self._clock, random.uniform(0, _ROUND_PAUSE_S))
-                await all_of([Deferred.fromCoroutine(each.measure()) for each in (current, *candidates)])
-                candidates = [each for each in candidates if not each.has_failed]
-                if len(current.times_s) % (_ROUNDS // 3) == 0:  # The advantage must show in each third of the rounds.
-                    third = slice(-_ROUNDS // 3, None)
-                    candidates = [each for each in candidates if _wins(each.times_s[third], current.times_s[third])]
-        return [each.link for each in candidates if is_clearly_faster(each.times_s, current.times_s)]
+
+            async def probe(link: ServerLink) -> _LatencyProbe:
+                return _LatencyProbe(link, await stack.enter_async_context(self._channel.only(link.endpoint, False)))
+
+            current = await probe(slow)
+            while max(current.times_s, default=0) <= _SLOW_S:
+                if len(current.times_s) == _OWN_PROBES:
+                    return []  # The calls are slow for another reason, such as the disks.
+                await self._measure(current)
+            if not current.cluster_id:  # The server may have lost its leader.
+                await current.measure(linearizable=False)
+            others = [link for link in self._selector.links if link is not slow]
+            probes = [await probe(link) for link in self._channel.random.sample(others, min(len(others), _CANDIDATES))]
+            await self._measure(*probes)
+            slowest_s = max(slowest_s, *current.times_s)
+            probes = [each for each in probes if each.cluster_id and each.cluster_id == current.cluster_id]
+            ahead = [each for each in probes if _is_ahead(each.times_s[0], slowest_s)]
+            return await self._compare(current, ahead, slowest_s)
+
+    async def _compare(
+        self, current: _LatencyProbe, candidates: list[_LatencyProbe], slowest_s: float
+    ) -> list[ServerLink]:
+        """Ask the servers in rounds, and return the candidates that are clearly faster."""
+        for each in (current, *candidates):
+            each.times_s.clear()
+        faster: list[ServerLink] = []
+        until_s = self._clock.seconds() + _COMPARISON_S
+        while candidates and len(current.times_s) < (_MIN_ROUNDS if faster else _ROUNDS):
+            await self._measure(current, *candidates)
+            candidates = [each for each in candidates if not each.has_failed]
+            candidates = [each for each in candidates if _may_win(each.times_s, current.times_s, slowest_s)]
+            faster = [each.link for each in candidates if is_clearly_faster(each.times_s, current.times_s)]
+            if self._clock.seconds() >= until_s:
+                break
+        return faster
+
+    async def _measure(self, *probes: _LatencyProbe) -> None:
+        await deferLater(self._clock, self._channel.random.uniform(0, _ROUND_PAUSE_S))
+        await all_of([Deferred.fromCoroutine(each.measure()) for each in probes])
 
 
 class _LatencyProbe:
@@ -179,15 +234,13 @@ class _LatencyProbe:
         self.cluster_id = 0
         self.has_failed = False
 
-    async def connect(self) -> None:
-        with suppress(KVError):
-            response = await self._channel.unary(MEMBER_LIST, MemberListRequest(), _CONNECT_TIMEOUT_S)
-            self.cluster_id = response.header.cluster_id
-
-    async def measure(self) -> None:
-        began_s = self._channel.reactor.seconds()
+    async def measure(self, linearizable: bool = True) -> None:
+        """Time one request, without the time to connect."""
+        seconds, request = self._channel.reactor.seconds, MemberListRequest(linearizable=linearizable)
+        sent_s, timeout_s = [seconds()], _PROBE_TIMEOUT_S if self.cluster_id else _CONNECT_TIMEOUT_S
         try:
-            await self._channel.unary(MEMBER_LIST, MemberListRequest(linearizable=True), _PROBE_TIMEOUT_S)
+            reply = await self._channel.unary(MEMBER_LIST, request, timeout_s, on_send=lambda: sent_s.append(seconds()))
+            self.cluster_id = reply.header.cluster_id
         except KVError:
             self.has_failed = True
-        self.times_s.append(self._channel.reactor.seconds() - began_s)
+        self.times_s.append(seconds() - sent_s[-1])

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable, Coroutine, Sequence
+from copy import copy
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
@@ -257,23 +258,31 @@ class LinkSelector:
     Attributes:
         links: one for each server, in the order of preference.
         current: the link in use.
+        for_member_calls: chooses for calls about one member. It is this object until :meth:`leave_for` is called.
     """
 
     def __init__(self, channel: LinkOwner, endpoints: Sequence[Endpoint]) -> None:
         self._channel = channel
         self.links = [ServerLink(channel, endpoint) for endpoint in endpoints]
         self.current = self.links[0]
+        self.for_member_calls = self
         self._is_urgent = False  # Whether a server has failed to respond, and no other one has been found since.
 
     async def update(self, endpoints: Sequence[Endpoint]) -> None:
-        """Use these servers from now on. The server in use stays in use, even if it is not among them."""
-        before = self.links
+        """Use these servers from now on. A server in use stays in use, even if it is not among them."""
+        before, other = self.links, self.for_member_calls
         links = {link.endpoint: link for link in (*before, self.current)}
-        wanted = dict.fromkeys((*endpoints, self.current.endpoint))
-        self.links = [links.get(endpoint) or ServerLink(self._channel, endpoint) for endpoint in wanted]
+        wanted = dict.fromkeys((*endpoints, self.current.endpoint, other.current.endpoint))
+        self.links = other.links = [links.get(endpoint) or ServerLink(self._channel, endpoint) for endpoint in wanted]
         for link in before:
             if link not in self.links:
                 await link.close()
+
+    def leave_for(self, faster: ServerLink) -> None:
+        """Use a faster server. Calls about one member keep their server, because another one has another answer."""
+        if self.for_member_calls is self:
+            self.for_member_calls = copy(self)
+        self.current = faster
 
     def use_next(self, link: ServerLink) -> None:
         """Prefer the next server, unless another call has already moved on from ``link``."""

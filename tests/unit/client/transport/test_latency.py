@@ -13,8 +13,9 @@ from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.latency import is_clearly_faster
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.methods import COMPACT, MEMBER_LIST, PUT, RANGE, WATCH
+from twistedkv.pb.methods import COMPACT, DEFRAGMENT, LEASE_KEEP_ALIVE, MEMBER_LIST, PUT, RANGE, SNAPSHOT, STATUS, WATCH
 from twistedkv.protocols.rpc import ServerMethod
+from twistedkv.server.lease.forward import BATCH_INTERVAL_S
 
 
 class ComparisonTests(SynchronousTestCase):
@@ -170,6 +171,34 @@ class SlowServerTests(memorycluster.MemoryClusterCase):
         self.assertEqual(self.port(channel), 1)
         self.assertIn(self.cluster.accepted.count(2), (3, 4, 5))
 
+    def test_calls_about_one_member_go_to_the_first_that_responds(self):
+        self.cluster.replace(ServerMethod(STATUS, lambda call: call.reply(b"")))
+        self.cluster.replace(ServerMethod(DEFRAGMENT, lambda call: call.reply(b"")))
+        self.cluster.replace(ServerMethod(SNAPSHOT, lambda call: call.finish()))
+        channel = self.writer(1, 2)
+        self.cluster.advance(30)
+        self.starved = set()
+        self.cluster.advance(1)
+        for call in (
+            channel.unary(STATUS, pb.StatusRequest()),
+            channel.unary(DEFRAGMENT, pb.DefragmentRequest()),
+            channel.stream(SNAPSHOT),
+        ):
+            self.assertEqual(self.open_ports(), [2])
+            self.run_now(call)
+            self.assertEqual((self.open_ports(), self.port(channel)), ([2, 1], 2))
+            self.cluster.disconnect(1)
+        self.cluster.stop(1)
+        self.run_now(channel.unary(STATUS, pb.StatusRequest()))
+
+    def test_auto_sync_keeps_the_member_that_was_left(self):
+        selector = self.channel(1, 2, 3)._selector
+        first, second, third = selector.links
+        selector.leave_for(second)
+        self.run_now(selector.update([third.endpoint]))
+        self.assertEqual(selector.for_member_calls.links, [third, second, first])
+        self.assertIs(selector.for_member_calls.current, first)
+
     def test_avoids_servers_that_refuse_calls(self):
         self.cluster.learners.add(2)
         self.cluster.down.add(3)
@@ -211,3 +240,61 @@ class SlowServerTests(memorycluster.MemoryClusterCase):
         self.cluster.silent.clear()
         self.run_now(channel.close())
         self.assertEqual(self.open_ports(), [])
+
+
+class OverloadTests(memorycluster.MemoryClusterCase):
+    """All servers are equally slow for clients that only renew a lease."""
+
+    def setUp(self):
+        super().setUp()
+        self.patch(memorycluster, "_STEP_S", 0.01)
+        self.clock, self.renewals, self.probes_s = self.cluster.reactor, 0, []
+
+    def run_clients(self, count, renewal_s, probe_s, ttl_s=10, seconds=60):
+        """``renewal_s`` and ``probe_s`` return the time for which a server delays its answer."""
+
+        def keep_alive(call):
+            def renew(_):
+                self.renewals += 1
+                self.clock.callLater(renewal_s(), call.send, pb.LeaseKeepAliveResponse(TTL=ttl_s).SerializeToString())
+
+            call.on_message = renew
+
+        def list_members(call):
+            self.probes_s.append(self.clock.seconds())
+            response = pb.MemberListResponse(header=pb.ResponseHeader(cluster_id=1))
+            self.clock.callLater(probe_s(), call.reply, response.SerializeToString())
+
+        self.cluster.replace(ServerMethod(LEASE_KEEP_ALIVE, keep_alive))
+        self.cluster.replace(ServerMethod(MEMBER_LIST, list_members))
+        leases = [Lease(self.channel(1, 2, 3), ttl_s) for _ in range(count)]
+        for lease in leases:
+            self.run_now(lease.grant())
+        self.cluster.advance(seconds)
+        for lease in leases:
+            self.run_now(lease.revoke())
+            self.run_now(lease._channel.close())
+        self.cluster.advance(1)
+
+    def test_batched_renewals_start_no_comparison(self):
+        self.run_clients(1, lambda: BATCH_INTERVAL_S + 0.03, lambda: 0.03)
+        self.assertEqual((self.probes_s, self.cluster.accepted), ([], [1]))
+
+    def test_a_comparison_asks_each_server_once_and_the_starts_are_spread(self):
+        self.run_clients(30, lambda: 0.15, lambda: 0.15, seconds=30)
+        self.assertEqual(len(self.probes_s), 30 * 3)
+        self.assertGreater(self.probes_s[-1] - self.probes_s[0], 8)
+
+    def test_no_other_server_is_asked_if_the_own_one_lists_the_members_quickly(self):
+        self.run_clients(1, lambda: 0.15, lambda: 0.01)
+        self.assertEqual(set(self.cluster.accepted), {1})
+        self.assertIn(len(self.probes_s), range(1, self.renewals))
+
+    def test_fewer_requests_than_renewals_if_the_delays_vary(self):
+        random = Random(0)
+        self.run_clients(10, lambda: random.uniform(0, 0.3), lambda: random.uniform(0, 0.3))
+        self.assertIn(len(self.probes_s), range(1, self.renewals))
+
+    def test_fewer_requests_than_renewals_of_a_long_lease(self):
+        self.run_clients(1, lambda: 0.15, lambda: 0.15, ttl_s=60, seconds=250)
+        self.assertIn(len(self.probes_s), range(1, self.renewals))
