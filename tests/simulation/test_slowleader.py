@@ -287,6 +287,28 @@ class MoveBackoffTests(NearCase):
         self.play(scenario)
 
     @slow
+    def test_a_transfer_is_repeated_if_another_slow_member_wins_the_election(self):
+        async def scenario(world, leader):
+            other, *healthy = followers(world)
+            attempts_s = []
+
+            def elect_the_other(message):
+                attempts_s.append(world.clock.seconds())
+                other.member.cluster.replication.received(
+                    Message(MessageType.TIMEOUT_NOW, other.member_id, message.sender, message.term)
+                )
+
+            for machine in healthy:
+                machine.member.cluster.replication.route(MessageType.TIMEOUT_NOW, elect_the_other)
+            move_away(leader)
+            move_away(other)
+            await world.sleep(60)
+            self.assertTrue(other.leads)
+            self.assertEqual([(later - earlier) // 10 * 10 for earlier, later in pairwise(attempts_s)], [20])
+
+        self.play(scenario, size=5)
+
+    @slow
     def test_a_transfer_has_not_failed_if_leadership_returns_at_once(self):
         async def scenario(world, leader):
             move_away(leader)

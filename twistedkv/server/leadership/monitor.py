@@ -81,6 +81,10 @@ class LeaderMonitor:
         """Begin anew if there is a new leader, and complete the move that has led to it."""
         node = self._node
         if node.leader and node.term != self._term:
+            move = self._backoff.last
+            has_failed = move.term == self._term and move.target not in (0, node.leader)
+            if has_failed and move.backoff == 1 and not move.is_manual:  # The winner may be another slow member.
+                self._backoff.until_s = min(self._backoff.until_s, self.host.monotonic_s() + FIRST_RETRY_S)
             self._term, self._better_for_s, self._probation_until_s = node.term, {}, -inf
             if node.leader != self._me:
                 self._accepted, self._is_transferring = None, False
