@@ -15,14 +15,22 @@ from tests.simulation.checks.truth import Violation
 from tests.simulation.cluster import ELECTION_S
 from tests.simulation.faults import CLOCK_JUMPS_S
 from tests.simulation.machines.machine import Machine
-from tests.simulation.slowness import SLOWNESS
+from tests.simulation.slowness import SLOWNESS, move_away
 from twistedkv.errors import KVError, OldAuthRevisionError
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, PUT
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest
+from twistedkv.server.leadership.links import INTERVAL_S
+from twistedkv.server.leadership.monitor import FIRST_RETRY_S
 
 LASTS_S = 14.0
 SLOWNESS_LASTS_S = 50.0  # This is long enough for two moves of leadership.
 GAP_S = 12 * ELECTION_S  # The longest time in which the prober may get nothing done.
+# If the leader loses packets, each of a forwarded write's four messages may wait for a retransmission. Together, that
+# is almost the prober's timeout, so several probes in a row can fail.
+LOSSY_GAP_S = 3 * GAP_S
+# The time from a failed transfer to a healthy leader. A leader notices the failure, and then the end of its wait, up to
+# one interval late. GAP_S is for the elections.
+RETRY_S = FIRST_RETRY_S + 2 * INTERVAL_S + GAP_S
 TTL_S = 2
 _NETWORK_DISK_S = 0.005  # A log on a disk that is this slow is written by its own thread.
 
@@ -70,8 +78,8 @@ class Ordeal(Actor):
         self._name = name
         self._kind = KINDS.get(name) or Kind(SLOWNESS[name])
         self._loses_packets = name == "member loses packets"
-        # Until a leader that loses packets is replaced, writes take almost as long as the prober waits.
-        self._gap_s = 3 * GAP_S if self._loses_packets else GAP_S
+        self._end_s = 0.0
+        self._victims: list[Machine] = []
         self._healthy: list[Machine] = list(world.machines.values())
         self._leases: dict[int, float] = {}  # by ID: when each was last renewed
 
@@ -88,8 +96,8 @@ class Ordeal(Actor):
         await self._probe_until(lambda: all(machine.serves for machine in self._healthy))
         elections = world.checks.elections
         self._strike()
-        end_s = clock.seconds() + (SLOWNESS_LASTS_S if self._name in SLOWNESS else LASTS_S)
-        await self._probe_until(lambda: clock.seconds() > end_s)
+        self._end_s = clock.seconds() + (SLOWNESS_LASTS_S if self._name in SLOWNESS else LASTS_S)
+        await self._probe_until(lambda: clock.seconds() > self._end_s)
         # One election may be the consequence of an earlier one, but there must be no back and forth.
         if world.checks.elections - elections > (0 if self._kind.is_harmless else 3):
             raise Violation(f"{world.checks.elections - elections} elections while this lasted: {self._name}")
@@ -104,11 +112,26 @@ class Ordeal(Actor):
         moves = {machine: machine.member.metrics.slow_leader_transfers for machine in machines}
         if sum(moves.values()) > 1 or any(moves[machine] for machine in self._healthy):
             raise Violation(f"needless moves while this lasted: {self._name}: {list(moves.values())}")
-        # Lost packets can make a transfer fail, and the wait until the next one can outlast the ordeal.
-        has_tried = any(machine.member.leadership.exchange.backoff.last.target for machine in machines)
-        is_excused = self._loses_packets and has_tried and not any(moves.values())
-        if self.world.plan.has_extensions and not is_excused and not any(machine.leads for machine in self._healthy):
+        if self.world.plan.has_extensions and not any(machine.leads for machine in self._healthy):
             raise Violation(f"no healthy member leads: {self._name}")
+
+    def _lossy_leader(self) -> Machine | None:
+        """The member that leads while it loses packets, if there is one."""
+        return next((machine for machine in self._victims if self._loses_packets and machine.leads), None)
+
+    def _allow_one_failed_transfer(self) -> None:
+        """After a failed transfer, make the slow members distant instead, and go on until the next one is due.
+
+        A transfer needs three messages within an election timeout, and three retransmissions take longer. So lost
+        packets can make every attempt fail. Distance cannot, so the second attempt must succeed.
+        """
+        leader = self._lossy_leader()
+        if leader and leader.member.leadership.exchange.backoff.last.number and not leader.member.wal.node.transferee:
+            self._loses_packets = False
+            self._end_s = max(self._end_s, self.world.clock.seconds() + RETRY_S)
+            for machine in self._victims:
+                self.world.note("fault", machine.member_id, "member is distant")
+                move_away(machine)
 
     def _strike(self) -> None:
         machines = list(self.world.machines.values())
@@ -120,6 +143,7 @@ class Ordeal(Actor):
                 by_chance.sort(key=lambda machine: not machine.leads)
             victims = by_chance[: len(machines) // 2]
             self._healthy = [machine for machine in machines if machine not in victims]
+        self._victims = victims
         for machine in victims:
             self.world.note("fault", machine.member_id, self._name)
             self._kind.begin(machine)
@@ -137,16 +161,20 @@ class Ordeal(Actor):
 
     async def _probe_until(self, is_over: Callable[[], bool]) -> None:
         clock = self.world.clock
-        succeeded_s = clock.seconds()
+        succeeded_s = excused_s = clock.seconds()
         while True:
+            self._allow_one_failed_transfer()
             try:
                 await self._probe()
                 succeeded_s = clock.seconds()
                 if is_over():
                     return
             except KVError as error:
-                if clock.seconds() - succeeded_s > self._gap_s:
-                    text = f"no progress for {self._gap_s:g} s while this lasts: {self._name}: {error}"
+                now_s = clock.seconds()
+                if self._lossy_leader():
+                    excused_s = now_s  # The usual limit only counts from the end of this leadership.
+                if now_s - max(succeeded_s, excused_s) > GAP_S or now_s - succeeded_s > LOSSY_GAP_S:
+                    text = f"no progress for {now_s - succeeded_s:.1f} s while this lasts: {self._name}: {error}"
                     raise Violation(text) from error
             self._check_leases()
             await self.sleep(0.5)
