@@ -2,8 +2,9 @@
 
 Each client resumes its watches and renewals elsewhere. If thousands do that at once, renewals wait for seconds.
 
-Only those calls are ended, while the ports and connections stay open. So a client that has no other member comes back,
-and is served until the stop. In a rolling restart, that includes those that have yet to reconnect to the previous one.
+The connections are ended, and not only their calls, because a load balancer chooses a member only for a new connection.
+The ports stay open, so a client that has no other member comes back, and is served until the stop. In a rolling
+restart, that includes those that have yet to reconnect to the previous one.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from twisted.logger import Logger
 
 from twistedkv.protocols.port import AcceptedConnection
 
-FEW_CLIENTS: Final = 250  # This many can leave at once, so they are left to the stop.
+FEW_CLIENTS: Final = 250  # This many can leave at once, so they do not delay the stop.
 CLIENTS_PER_S: Final = 250  # The rate is higher if that is needed to finish in time.
 MAX_HANDOVER_S: Final = 6.0  # The whole stop should fit into the 10 seconds that `docker stop` allows by default.
 STEP_S: Final = 0.1
@@ -29,14 +30,18 @@ _log = Logger()
 async def hand_over_clients(
     connections: Sequence[AcceptedConnection], clock: IReactorTime, is_useful: Callable[[], bool]
 ) -> None:
-    """End the endless calls of each connection once. Returns early when ``is_useful`` returns false."""
+    """End the connections that have endless calls. Returns early when ``is_useful`` returns false."""
     rest = [connection for connection in connections if connection.has_endless_call]
+    # Only the excess sets the pace. The other clients are spread over its steps, instead of all leaving at the stop.
+    excess = len(rest) - FEW_CLIENTS
     end_s = clock.seconds() + MAX_HANDOVER_S
-    if len(rest) > FEW_CLIENTS and is_useful():
+    if excess > 0 and is_useful():
         _log.info("handing {count} clients over to the other members", count=len(rest))
-    while len(rest) > FEW_CLIENTS and is_useful() and (left_s := end_s - clock.seconds()) > 0:
-        count = ceil(max(CLIENTS_PER_S, len(rest) / left_s) * STEP_S)
+    while excess > 0 and is_useful() and (left_s := end_s - clock.seconds()) > 0:
+        pace = round(max(CLIENTS_PER_S, (excess + FEW_CLIENTS) / left_s) * STEP_S)
+        count = ceil(len(rest) * pace / excess)
         for connection in rest[:count]:
-            connection.end_endless_calls()
+            connection.hand_over()
         del rest[:count]
+        excess -= pace
         await deferLater(clock, STEP_S)

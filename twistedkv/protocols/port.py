@@ -327,11 +327,11 @@ class AcceptedConnection(Protocol):
         else:
             self.transport.abortConnection()
 
-    def end_endless_calls(self) -> None:
-        """End watches and similar calls as a stop does, but keep the connection open."""
-        if self._grpc is not None:
+    def hand_over(self) -> None:
+        """End watches and similar calls as a stop does, and close when all other calls have ended."""
+        if self.has_endless_call:  # The client may have left since the handover began.
             with self._write_batch:
-                self._grpc.end_endless_calls()
+                self.go_away()
 
     def interrupt_calls(self) -> None:
         """End the open gRPC calls with a status that says that the server has stopped."""

@@ -13,9 +13,7 @@ from twistedkv.protocols.handover import FEW_CLIENTS, MAX_HANDOVER_S, STEP_S, ha
 class ClientHandoverTests(SynchronousTestCase):
     def hand_over(self, watching):
         self.clock, self.has_leader, self.ended_s = Clock(), True, []
-        busy = SimpleNamespace(
-            has_endless_call=True, end_endless_calls=lambda: self.ended_s.append(self.clock.seconds())
-        )
+        busy = SimpleNamespace(has_endless_call=True, hand_over=lambda: self.ended_s.append(self.clock.seconds()))
         connections = [SimpleNamespace(has_endless_call=False)] * 1000 + [busy] * watching
         return Deferred.fromCoroutine(hand_over_clients(connections, self.clock, lambda: self.has_leader))
 
@@ -28,15 +26,22 @@ class ClientHandoverTests(SynchronousTestCase):
         self.has_leader = False
         self.clock.advance(STEP_S)
         self.successResultOf(done)
-        self.assertEqual(len(self.ended_s), 25)
+        self.assertEqual(len(self.ended_s), 34)
 
     def test_any_number_leaves_evenly_and_in_time(self):
         for total in (1500, 3000, 65_536):
             done = self.hand_over(total)
             self.clock.pump([STEP_S] * round(MAX_HANDOVER_S / STEP_S))
             self.successResultOf(done)
-            self.assertGreaterEqual(len(self.ended_s), total - FEW_CLIENTS)
+            self.assertEqual(len(self.ended_s), total)
             self.assertLessEqual(max(Counter(self.ended_s).values()), total / 50)
+
+    def test_the_last_few_clients_add_no_steps(self):
+        for total, steps in ((FEW_CLIENTS + 1, 1), (600, 14), (1500, 50), (3000, 55)):
+            done = self.hand_over(total)
+            self.clock.pump([STEP_S] * steps)
+            self.successResultOf(done)
+            self.assertEqual(len(self.ended_s), total)
 
     def test_slow_turns_do_not_prolong_it(self):
         done = self.hand_over(3000)

@@ -359,8 +359,8 @@ class GrpcClientConnection(ClientConnection[HeaderBlock]):
             if not leaving and len(self.streams) >= self._peer_streams:
                 return
             stream, block, framed = self._unopened.popleft()
-            if leaving:
-                stream.ended(int(Code.UNAVAILABLE), "transport is closing")
+            if leaving:  # After a GOAWAY, the caller may repeat even a write, because it has not been sent.
+                stream.ended(int(Code.UNAVAILABLE), REFUSED if self.is_leaving else "transport is closing")
             elif not stream.done:
                 self._open(stream, block, framed)
 

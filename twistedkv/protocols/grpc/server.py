@@ -88,12 +88,6 @@ class GrpcServerConnection(CallConnection):
         """Whether a call is open that never ends by itself."""
         return any(isinstance(each, GrpcCall) and each.head.path in ENDLESS_PATHS for each in self.streams.values())
 
-    def end_endless_calls(self) -> None:
-        """End those calls as :meth:`go_away` does, but accept new ones."""
-        for stream in list(self.streams.values()):
-            if isinstance(stream, GrpcCall):
-                self._end_if_endless(stream)
-
     def interrupt_calls(self) -> None:
         """Give the open calls a status, because the connection is about to be aborted."""
         for stream in list(self.streams.values()):

@@ -26,7 +26,7 @@ from tests.support.protocols.grpcpeers import (
     put_bytes,
 )
 from twistedkv.errors import UnexpectedError
-from twistedkv.protocols.grpc.client import GrpcClientConnection, MessageLimits
+from twistedkv.protocols.grpc.client import REFUSED, GrpcClientConnection, MessageLimits
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode
@@ -397,7 +397,7 @@ class EndTests(SynchronousTestCase):
         pair.server.go_away()
         pair.pump()
         pair.client.call(PUT, put_bytes(), pair.reply)
-        self.assertEqual(pair.replies, [(14, "transport is closing", b"")])
+        self.assertEqual(pair.replies, [(14, REFUSED, b"")])
         pair.service.calls[0].reply(b"done")
         pair.pump()
         self.assertEqual(pair.replies[1:], [(0, "", b"done")])
