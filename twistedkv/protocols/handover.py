@@ -2,14 +2,17 @@
 
 Each client resumes its watches and renewals elsewhere. If thousands do that at once, renewals wait for seconds.
 
-The connections are ended, and not only their calls, because a load balancer chooses a member only for a new connection.
+A load balancer chooses a member only for a new connection, so its clients get a GOAWAY. A client that has dialed one
+member's own URL only has those calls ended: after a GOAWAY, etcd's Go client would repeat its TLS handshake here.
+
 The ports stay open, so a client that has no other member comes back, and is served until the stop. In a rolling
 restart, that includes those that have yet to reconnect to the previous one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
 from math import ceil
 from typing import Final
 
@@ -28,20 +31,29 @@ _log = Logger()
 
 
 async def hand_over_clients(
-    connections: Sequence[AcceptedConnection], clock: IReactorTime, is_useful: Callable[[], bool]
+    connections: Sequence[AcceptedConnection],
+    clock: IReactorTime,
+    is_useful: Callable[[], bool],
+    client_urls: Iterable[str] = (),
 ) -> None:
-    """End the connections that have endless calls. Returns early when ``is_useful`` returns false."""
-    rest = [connection for connection in connections if connection.has_endless_call]
-    # Only the excess sets the pace. The other clients are spread over its steps, instead of all leaving at the stop.
-    excess = len(rest) - FEW_CLIENTS
-    end_s = clock.seconds() + MAX_HANDOVER_S
+    """End the endless calls of each connection once. Returns early when ``is_useful`` returns false.
+
+    Args:
+        client_urls: those of all members. If several members advertise a URL, it is that of a load balancer.
+    """
+    authorities = Counter(url.partition("://")[2].lower().encode() for url in client_urls)
+    clients = [connection for connection in connections if connection.has_endless_call]
+    direct = [connection for connection in clients if authorities[connection.authority] == 1]
+    # Only direct clients are left to the stop, because the others need a handshake to leave. Those add no steps.
+    rest = [connection for connection in clients if authorities[connection.authority] != 1] + direct[:-FEW_CLIENTS]
+    excess, end_s = len(clients) - FEW_CLIENTS, clock.seconds() + MAX_HANDOVER_S
     if excess > 0 and is_useful():
-        _log.info("handing {count} clients over to the other members", count=len(rest))
+        _log.info("handing {count} clients over to the other members", count=len(clients))
     while excess > 0 and is_useful() and (left_s := end_s - clock.seconds()) > 0:
-        pace = round(max(CLIENTS_PER_S, (excess + FEW_CLIENTS) / left_s) * STEP_S)
+        pace = ceil(max(CLIENTS_PER_S, (excess + FEW_CLIENTS) / left_s) * STEP_S)
         count = ceil(len(rest) * pace / excess)
         for connection in rest[:count]:
-            connection.hand_over()
+            connection.end_endless_calls(close=authorities[connection.authority] != 1)
         del rest[:count]
         excess -= pace
         await deferLater(clock, STEP_S)

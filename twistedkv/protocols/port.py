@@ -161,6 +161,11 @@ class AcceptedConnection(Protocol):
         return self._grpc is not None and b"grpc-go/" in self._grpc.user_agent
 
     @property
+    def authority(self) -> bytes:
+        """The host and port that a gRPC client has dialed, in lower case."""
+        return b"" if self._grpc is None else self._grpc.authority.lower()
+
+    @property
     def has_endless_call(self) -> bool:
         """Whether the client has a call that it would continue at another member, such as a watch."""
         return self._grpc is not None and self._grpc.has_endless_call
@@ -327,11 +332,14 @@ class AcceptedConnection(Protocol):
         else:
             self.transport.abortConnection()
 
-    def hand_over(self) -> None:
-        """End watches and similar calls as a stop does, and close when all other calls have ended."""
-        if self.has_endless_call:  # The client may have left since the handover began.
+    def end_endless_calls(self, *, close: bool = False) -> None:
+        """End watches and similar calls as a stop does. With ``close``, close when the other calls have ended."""
+        if self._grpc is not None and self.has_endless_call:  # The calls may have ended since the handover began.
             with self._write_batch:
-                self.go_away()
+                if close:
+                    self.go_away()
+                else:
+                    self._grpc.end_endless_calls()
 
     def interrupt_calls(self) -> None:
         """End the open gRPC calls with a status that says that the server has stopped."""

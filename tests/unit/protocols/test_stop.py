@@ -43,6 +43,24 @@ class StopTests(MemoryClusterCase):
         for each in responses:
             self.failureResultOf(each, StoppedError)
 
+    def test_a_handover_ends_only_endless_calls_and_lets_them_return(self) -> None:
+        """The client has dialed the member's own URL, so a new connection would not reach another member."""
+        channel = self.channel()
+        locking = self.begin(channel.unary(LOCK, LOCK.request()))
+        (connection,) = self.cluster._ports[1].connections()
+        for _ in range(2):
+            self.assertFalse(connection.has_endless_call)
+            stream = self.run_now(channel.stream(WATCH))
+            stream.send(WATCH.request())
+            response = self.begin(anext(stream))
+            self.assertTrue(connection.has_endless_call)
+            connection.end_endless_calls()
+            self.cluster.pump()
+            self.failureResultOf(response, StoppedError)
+        self.assertNoResult(locking)
+        locking.cancel()
+        self.failureResultOf(locking)
+
     def test_other_calls_may_finish_until_the_timeout(self) -> None:
         """Calls other than streams may finish, and are told that the server has stopped when the time is over."""
         locking = self.begin(self.channel().unary(LOCK, LOCK.request()))
@@ -53,7 +71,7 @@ class StopTests(MemoryClusterCase):
 
 
 class HandoverTests(MemoryClusterCase):
-    """The client knows one address."""
+    """The client knows only the address of a load balancer."""
 
     def setUp(self) -> None:
         super().setUp()
@@ -79,15 +97,15 @@ class HandoverTests(MemoryClusterCase):
         for method in (WATCH, LEASE_KEEP_ALIVE, OBSERVE):
             response = self.open(method)
             (connection,) = self.connections()
-            self.assertTrue(connection.has_endless_call)
-            connection.hand_over()
+            self.assertEqual((connection.has_endless_call, connection.authority), (True, b"127.0.0.1:1"))
+            connection.end_endless_calls(close=True)
             self.assertEqual(self.connections(), [])
             self.failureResultOf(response, StoppedError)
         self.assertEqual(self.cluster.accepted, [1, 1, 1])
 
     def test_a_client_that_comes_back_is_served_until_the_stop(self) -> None:
         first = self.open()
-        self.connections()[0].hand_over()
+        self.connections()[0].end_endless_calls(close=True)
         self.cluster.pump()
         self.failureResultOf(first, StoppedError)
         second = self.open()
@@ -101,7 +119,7 @@ class HandoverTests(MemoryClusterCase):
         """That includes a download, and a write that crosses the GOAWAY. The connection closes after the last one."""
         locking, download, watch = self.begin(self.client.unary(LOCK, LOCK.request())), self.open(SNAPSHOT), self.open()
         (connection,) = self.connections()
-        connection.hand_over()
+        connection.end_endless_calls(close=True)
         self.run_now(self.client.unary(PUT, PUT.request(key=b"a")))
         self.failureResultOf(watch, StoppedError)
         self.cluster.advance(2 * STOP_TIMEOUT_S)
@@ -116,7 +134,7 @@ class HandoverTests(MemoryClusterCase):
         watch = self.open()
         (connection,) = self.connections()
         self.cluster.silent.add(1)
-        connection.hand_over()
+        connection.end_endless_calls(close=True)
         self.cluster.advance(MAX_HANDOVER_S)
         self.assertTrue(connection._grpc.closing)
         self.cluster.silent.clear()
@@ -128,7 +146,7 @@ class HandoverTests(MemoryClusterCase):
         self.run_now(self.client.unary(PUT, PUT.request(key=b"a")))
         (connection,) = self.connections()
         self.assertFalse(connection.has_endless_call)
-        connection.hand_over()
+        connection.end_endless_calls(close=True)
         self.assertEqual(self.connections(), [connection])
 
     def test_a_write_whose_login_crosses_the_goaway_uses_a_new_connection(self) -> None:

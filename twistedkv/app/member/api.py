@@ -130,8 +130,9 @@ class ClientPortsService(Service):
     def stopService(self) -> Deferred[Any]:
         """Hand the clients over, and close the ports. The Deferred fires when all calls have ended or were aborted."""
         super().stopService()
+        urls = [url for each in self._member.cluster.membership.members.values() for url in each.client_urls]
         handover = Deferred.fromCoroutine(
-            hand_over_clients(self.ports.connections(), self._reactor, self._can_hand_over)
+            hand_over_clients(self.ports.connections(), self._reactor, self._can_hand_over, urls)
         )
         handover.addErrback(lambda failure: _log.failure("cannot hand the clients over", failure))
         return handover.addCallback(self._close_ports)

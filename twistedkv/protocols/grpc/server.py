@@ -56,6 +56,7 @@ class GrpcServerConnection(CallConnection):
     ) -> None:
         super().__init__(limits, keepalive, max_message_bytes, log_failure, observer)
         self.user_agent = b""  # The user agent of the first call that has one.
+        self.authority = b""  # The host and port that the client has dialed, as its first call names them.
         self._methods = methods
         self._peer = peer
         self._site = site
@@ -87,6 +88,12 @@ class GrpcServerConnection(CallConnection):
     def has_endless_call(self) -> bool:
         """Whether a call is open that never ends by itself."""
         return any(isinstance(each, GrpcCall) and each.head.path in ENDLESS_PATHS for each in self.streams.values())
+
+    def end_endless_calls(self) -> None:
+        """End those calls as :meth:`go_away` does, but accept new ones."""
+        for stream in list(self.streams.values()):
+            if isinstance(stream, GrpcCall):
+                self._end_if_endless(stream)
 
     def interrupt_calls(self) -> None:
         """Give the open calls a status, because the connection is about to be aborted."""
@@ -209,6 +216,7 @@ class GrpcServerConnection(CallConnection):
                 return parse_plain(stream_id, all_fields, self._site, self._peer.secure)
             request = parse_request(stream_id, fields, self._methods)
             self.user_agent = self.user_agent or dict(fields).get(b"user-agent", b"")
+            self.authority = self.authority or dict(fields).get(b":authority", b"")
             if sum(len(name) + len(value) for name, value in fields) <= _REQUEST_BYTES:
                 if len(self._requests) >= _REQUESTS:
                     self._requests.clear()
