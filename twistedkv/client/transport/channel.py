@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from copy import copy
 from functools import partial
 from math import inf
@@ -28,6 +27,7 @@ from twistedkv.client.transport.stream import StreamingCall
 from twistedkv.errors import (
     NO_REPLY,
     NO_RESPONSE,
+    AuthFailedError,
     AuthNotEnabledError,
     Code,
     InvalidAuthTokenError,
@@ -427,8 +427,11 @@ class Channel:
         """Wait briefly for a new token. A call that needs no quorum does not wait, unless such a call has timed out."""
         now_s = self.reactor.seconds()
         wait_s = 0 if is_local and not self._has_local_timeout else min(_NEW_TOKEN_WAIT_S, (until_s - now_s) / 2)
-        with suppress(KVError):
+        try:
             await self._await_login(link, client, now_s + wait_s)
+        except KVError:
+            if self._token is None:
+                raise
 
     async def _await_login(self, link: ServerLink, client: GrpcClient, until_s: float) -> None:
         """Wait for a token. The login continues without this call, because it may take longer than any call waits."""
@@ -452,7 +455,10 @@ class Channel:
                 AUTHENTICATE.path, request, timeout_s if timeout_s < inf else None, (API_VERSION,)
             )
         except RPCError as error:
-            if not isinstance(error_of(error.code, error.text), AuthNotEnabledError):
+            known = error_of(error.code, error.text)
+            if isinstance(known, AuthFailedError):  # The user is gone, or has another password, so the token is void.
+                self._token = None
+            if not isinstance(known, AuthNotEnabledError):
                 raise
             self._token = ""  # Authentication is disabled, so no token is needed.
         else:

@@ -374,6 +374,18 @@ class LoginTests(ChannelCase):
         self.assertCode(call, Code.DEADLINE_EXCEEDED)
         self.run_now(self.user.unary(RANGE, _SERIALIZABLE))
 
+    def test_user_that_a_restore_has_removed(self) -> None:
+        """The refusal of the login is reported instead of further timeouts."""
+        self.serve(RANGE, lambda call: call.reply(b"") if call.head.metadata["token"] == self.valid else None)
+        self.successResultOf(self.get(self.user))
+        self.valid, self.answer = "restored", AuthFailedError()
+        self.cluster.stop(1)
+        call = self.get(self.user)
+        self.cluster.advance(6)
+        self.assertCode(call, Code.DEADLINE_EXCEEDED)
+        for _ in range(2):
+            self.failureResultOf(self.get(self.user), AuthFailedError)
+
     def time_out_without_quorum(self) -> list[Call]:
         """Fail over to a server that answers only serializable reads. Returns the list of its pending logins."""
         self.successResultOf(self.get(self.user))
