@@ -76,12 +76,12 @@ def is_clearly_faster(candidate_s: Sequence[float], current_s: Sequence[float]) 
     return _wins(candidate_s, current_s) >= needed and _FACTOR * sum(candidate_s) < sum(current_s)
 
 
-def _may_win(candidate_s: Sequence[float], current_s: Sequence[float], slowest_s: float) -> bool:
-    """Whether further rounds are worthwhile. ``slowest_s`` is the current server's longest time before the rounds."""
+def _may_win(candidate_s: Sequence[float], current_s: Sequence[float], slow_s: float) -> bool:
+    """Whether further rounds are worthwhile. ``slow_s`` is how long a slow call has taken before the rounds."""
     rounds, third = len(current_s), _ROUNDS // 3
     if rounds % third == 0 and not _wins(candidate_s[-third:], current_s[-third:]):
         return False  # The advantage must show in each third of the rounds.
-    slow_rounds = rounds - _wins(candidate_s, [max(each, slowest_s) for each in current_s])
+    slow_rounds = rounds - _wins(candidate_s, [max(each, slow_s) for each in current_s])
     return _wins(candidate_s, current_s) >= _WINS_PER_LOSS * slow_rounds
 
 
@@ -155,7 +155,8 @@ class LatencyMonitor:
 
     async def _try_to_leave(self, slow: ServerLink) -> None:
         clock, selector, backoff = self._clock, self._selector, self._after_staying
-        began_s, slowest_s = clock.seconds(), max(self._slow_times_s(slow))
+        times_s = sorted(self._slow_times_s(slow))
+        began_s, slow_s = clock.seconds(), times_s[len(times_s) // 2]  # One outlier must not count.
         idle_s, self._next_comparison_s = began_s - self._next_comparison_s, inf
         if idle_s > _CALM_S:
             self._after_staying.reset()
@@ -163,7 +164,7 @@ class LatencyMonitor:
         if idle_s > max(_START_DELAY_S):  # Otherwise a pause has just ended, which was random, too.
             await deferLater(clock, self._channel.random.uniform(*_START_DELAY_S))
         has_recovered = slow is selector.current and not self._slow_times_s(slow)
-        if not has_recovered and (faster := await self._faster_than(slow, slowest_s)):
+        if not has_recovered and (faster := await self._faster_than(slow, slow_s)):
             # A timeout may have moved the calls meanwhile, but not the streams. Otherwise choose at random, because all
             # clients together might overload the fastest server.
             link = selector.current if selector.current in faster else self._channel.random.choice(faster)
@@ -177,7 +178,7 @@ class LatencyMonitor:
         self._samples.clear()  # So a client that makes few calls also compares rarely.
         self._next_comparison_s = began_s + backoff.failed()
 
-    async def _faster_than(self, slow: ServerLink, slowest_s: float) -> list[ServerLink]:
+    async def _faster_than(self, slow: ServerLink, slow_s: float) -> list[ServerLink]:
         """Compare servers on separate connections, on which neither errors nor queues are shared with other calls.
 
         Each step ends the comparison as soon as it can, because the whole cluster may be overloaded.
@@ -197,13 +198,13 @@ class LatencyMonitor:
             others = [link for link in self._selector.links if link is not slow]
             probes = [await probe(link) for link in self._channel.random.sample(others, min(len(others), _CANDIDATES))]
             await self._measure(*probes)
-            slowest_s = max(slowest_s, *current.times_s)
+            slow_s = max(slow_s, *current.times_s)
             probes = [each for each in probes if each.cluster_id and each.cluster_id == current.cluster_id]
-            ahead = [each for each in probes if _is_ahead(each.times_s[0], slowest_s)]
-            return await self._compare(current, ahead, slowest_s)
+            ahead = [each for each in probes if _is_ahead(each.times_s[0], slow_s)]
+            return await self._compare(current, ahead, slow_s)
 
     async def _compare(
-        self, current: _LatencyProbe, candidates: list[_LatencyProbe], slowest_s: float
+        self, current: _LatencyProbe, candidates: list[_LatencyProbe], slow_s: float
     ) -> list[ServerLink]:
         """Ask the servers in rounds, and return the candidates that are clearly faster."""
         for each in (current, *candidates):
@@ -213,7 +214,7 @@ class LatencyMonitor:
         while candidates and len(current.times_s) < (_MIN_ROUNDS if faster else _ROUNDS):
             await self._measure(current, *candidates)
             candidates = [each for each in candidates if not each.has_failed]
-            candidates = [each for each in candidates if _may_win(each.times_s, current.times_s, slowest_s)]
+            candidates = [each for each in candidates if _may_win(each.times_s, current.times_s, slow_s)]
             faster = [each.link for each in candidates if is_clearly_faster(each.times_s, current.times_s)]
             if self._clock.seconds() >= until_s:
                 break

@@ -285,6 +285,11 @@ class OverloadTests(memorycluster.MemoryClusterCase):
         self.assertEqual(len(self.probes_s), 30 * 3)
         self.assertGreater(self.probes_s[-1] - self.probes_s[0], 8)
 
+    def test_one_very_slow_call_does_not_prolong_a_comparison(self):
+        first = iter([0.9])
+        self.run_clients(1, lambda: next(first, 0.15), lambda: 0.15, seconds=30)
+        self.assertEqual(len(self.probes_s), 3)
+
     def test_no_other_server_is_asked_if_the_own_one_lists_the_members_quickly(self):
         self.run_clients(1, lambda: 0.15, lambda: 0.01)
         self.assertEqual(set(self.cluster.accepted), {1})
