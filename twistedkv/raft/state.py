@@ -10,6 +10,7 @@ from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.log import NO_LIMIT, RaftLog
 from twistedkv.raft.messages import FORWARDED, ConfState, Entry, HardState, Message, MessageType, ReadState, Snapshot
 from twistedkv.raft.progress import Progress
+from twistedkv.raft.quorum import VoteResult, joint_vote
 
 NO_MEMBER = 0
 
@@ -107,6 +108,7 @@ class RaftState:
         self.has_clients = True  # See RaftNode.report_clients().
         self._state_index = NO_LIMIT  # See report_applied().
         self.progress: dict[int, Progress] = {}
+        self.early_commit = 0  # The highest index that this node has sent as an early commit index since it last won.
         self.outbox = MessageOutbox(config.id)
         self.connect(take_snapshot=lambda member: None)
         # The commit index is not synced on its own, so ``applied`` can be higher; what was applied was also committed.
@@ -119,15 +121,19 @@ class RaftState:
         *,
         take_snapshot: Callable[[int], Snapshot | None],
         can_take: Callable[[int, Sequence[Entry]], bool] = lambda member, entries: True,
+        takes_early_commits: Callable[[int], bool] = lambda member: False,
     ) -> None:
         """Set the functions by which a leader decides what to send to a member.
 
         Args:
             take_snapshot: returns the newest snapshot for a member, or None if there is none yet.
             can_take: whether a member may be sent these entries. If not, it gets a snapshot.
+            takes_early_commits: whether a member applies only entries that it has synced, and repeats its reads under
+                a new leader. It may then get a commit index, or a read index, that still depends on a sync.
         """
         self.take_snapshot = take_snapshot
         self.can_take = can_take
+        self.takes_early_commits = takes_early_commits
 
     def report_stuck(self, stuck: StuckReason) -> None:
         """Report what this member cannot do. A member that is stuck leaves the leadership to those that are not."""
@@ -136,6 +142,14 @@ class RaftState:
     def report_applied(self, index: int) -> None:
         """Report how far the state has applied the log. Only needed by a driver that queues committed entries."""
         self._state_index = index
+
+    @property
+    def visible_index(self) -> int:
+        """On a leader, the last entry that any member may have applied. A read must wait for it.
+
+        A follower may apply an entry before the leader knows that it is committed; DESIGN.md explains why.
+        """
+        return max(self.log.durable_commit, self.early_commit)
 
     @property
     def backlog_bytes(self) -> int:
@@ -173,3 +187,8 @@ class RaftState:
                 known.recent_active = True  # Otherwise a leader might step down because of a new member.
             progress[member] = known
         self.progress = progress
+        voters, outgoing, me = configuration.voters, configuration.outgoing, self.config.id
+        # The members that are a quorum together with this node.
+        self.quorum_partners = {
+            member for member in progress if joint_vote(voters, outgoing, {me: True, member: True}) is VoteResult.WON
+        } - {me}

@@ -347,7 +347,9 @@ def _build_cluster(
     def can_take(member_id: int, entries: Sequence[Entry]) -> bool:
         return guard.can_take(member_id, entries) and others.can_take(member_id, entries)
 
-    node.connect(take_snapshot=describe_snapshot, can_take=can_take)
+    node.connect(
+        take_snapshot=describe_snapshot, can_take=can_take, takes_early_commits=replication.takes_early_commits
+    )
     header = HeaderEncoder(storage.cluster_id, storage.member_id)
     return ClusterParts(
         member_id=storage.member_id,

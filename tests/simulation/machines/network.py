@@ -314,6 +314,7 @@ class SimulatedTransport:
             batches_leases=extended,
             has_fast_reads=extended,
             has_bound_proposals=extended,
+            has_early_commits=extended,
             has_voter_reports=extended and member_id not in self._network.without_reports,
             election_timeout_ms=self._election_timeout_ms if extended else 0,
         )

@@ -38,6 +38,7 @@ FAST_READS: Final = "fast-reads"  # See twistedkv.server.core.reads and RaftNode
 BOUND_PROPOSALS: Final = "bound-proposals"  # See twistedkv.server.core.lostproposals.
 SEPARATE_PROPOSALS: Final = "separate-proposals"  # See twistedkv.protocols.peer.peers.
 VOTER_REPORTS: Final = "voter-reports"  # See twistedkv.server.leadership.
+EARLY_COMMITS: Final = "early-commits"  # See RaftState.connect().
 FAST_FAILOVER: Final = "fast-failover"  # Followed by "=" and the election timeout in ms. See Replicator.refused().
 INCOMPATIBLE: Final = "incompatible version"
 CLUSTER_ID_MISMATCH: Final = "cluster ID mismatch"
@@ -64,8 +65,8 @@ class PeerIdentity:
     @property
     def extensions(self) -> str:
         """The value of :data:`EXTENSIONS_FIELD`."""
-        failover = f"{FAST_FAILOVER}={self.election_timeout_ms}"
-        return f"{LEASE_BATCHES}, {FAST_READS}, {BOUND_PROPOSALS}, {SEPARATE_PROPOSALS}, {VOTER_REPORTS}, {failover}"
+        names = (LEASE_BATCHES, FAST_READS, BOUND_PROPOSALS, SEPARATE_PROPOSALS, VOTER_REPORTS, EARLY_COMMITS)
+        return f"{', '.join(names)}, {FAST_FAILOVER}={self.election_timeout_ms}"
 
     def fields(self) -> str:
         """The header fields for every request."""
@@ -163,6 +164,7 @@ def sender_version(fields: Mapping[str, str]) -> PeerVersion:
         election_timeout_ms=max((int(found[1]) for found in map(_FAILOVER.fullmatch, extensions) if found), default=0),
         has_separate_proposals=SEPARATE_PROPOSALS in extensions,
         has_voter_reports=VOTER_REPORTS in extensions,
+        has_early_commits=EARLY_COMMITS in extensions,
     )
 
 

@@ -29,6 +29,7 @@ class PeerVersion(NamedTuple):
     election_timeout_ms: int = 0
     has_separate_proposals: bool = False  # Whether it says that it accepts proposals on the append stream.
     has_voter_reports: bool = False  # Whether it says that it sends and accepts messages of the type VOTER_REPORT.
+    has_early_commits: bool = False  # Whether it says that a commit index may depend on its own sync.
 
 
 class PeerReply(NamedTuple):

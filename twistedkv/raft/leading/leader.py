@@ -11,7 +11,7 @@ from twistedkv.raft import confchange
 from twistedkv.raft.confchange import ConfChangeError
 from twistedkv.raft.leading.deferral import QuorumSelector
 from twistedkv.raft.leading.handoff import LeaderHandoff
-from twistedkv.raft.leading.readindex import ReadIndex, ReadRequest
+from twistedkv.raft.leading.readindex import MAX_READS, ReadIndex, ReadRequest
 from twistedkv.raft.log import payload_bytes
 from twistedkv.raft.messages import Entry, EntryType, Message, MessageType, ProposalDropped, ReadState
 from twistedkv.raft.progress import Progress, ProgressState
@@ -29,7 +29,9 @@ class Leader:
         config = state.config
         self._max_size_bytes = config.max_size_per_message_bytes
         self.uncommitted_bytes = 0  # The payload of this leader's entries that are not applied yet.
+        state.early_commit = 0
         self._reads = ReadIndex()
+        self._held_reads: list[tuple[int, ReadRequest]] = []  # Confirmed reads whose index is not committed yet.
         self._read_quorum = QuorumSelector(config.busy_rounds)
         self._write_quorum = QuorumSelector(config.busy_rounds)
         # Whether the last round of reads has skipped some voters and may still be unconfirmed.
@@ -137,9 +139,28 @@ class Leader:
 
     def broadcast_append(self) -> None:
         """Send all members their missing entries, or just the commit index."""
+        log = self._log
         for member, progress in self._state.progress.items():
-            if member != self._id and not self._maybe_defer(member, progress):
+            has_news = progress.next <= log.last_index or progress.sent_commit < log.committed
+            if has_news and member != self._id and not self._maybe_defer(member, progress):
                 self.maybe_send_append(member)
+
+    def _may_commit_early(self, member: int, progress: Progress) -> bool:
+        """Whether this node's durable entries are committed as soon as ``member`` has synced them, and it may be told.
+
+        DESIGN.md has the proof. A member without clients is not told, because all reads must wait for those entries.
+        """
+        log, state = self._log, self._state
+        return (
+            log.committed < log.stable
+            and progress.has_clients
+            and progress.state is ProgressState.REPLICATE
+            and not progress.is_stuck
+            and member in state.quorum_partners
+            and log.term(log.stable) == state.term
+            and not self.change_is_pending
+            and state.takes_early_commits(member)
+        )
 
     def _maybe_defer(self, member: int, progress: Progress) -> bool:
         """Leave a member's next append to :meth:`send_deferred` if no client waits for it. Returns True if deferred."""
@@ -182,18 +203,15 @@ class Leader:
             # If there is no snapshot yet, wait for the member's next heartbeat response.
             progress.is_paused_by_probe = True
             return self._maybe_send_snapshot(member, progress)
-        self._state.send(
-            Message(
-                MessageType.APPEND,
-                member,
-                log_term=log.term(previous),
-                index=previous,
-                entries=entries,
-                commit=log.committed,
-            )
+        state, last, commit = self._state, previous + len(entries), log.committed
+        if last >= log.stable and self._may_commit_early(member, progress):
+            commit = state.early_commit = log.stable
+        log_term = log.term(previous)
+        state.send(
+            Message(MessageType.APPEND, member, log_term=log_term, index=previous, entries=entries, commit=commit)
         )
-        progress.sent_entries(previous + len(entries), payload_bytes(entries) if entries else 0)
-        progress.sent_commit = max(progress.sent_commit, log.committed)
+        progress.sent_entries(last, payload_bytes(entries) if entries else 0)
+        progress.sent_commit = max(progress.sent_commit, commit)
         return True
 
     def _maybe_send_snapshot(self, member: int, progress: Progress) -> bool:
@@ -216,6 +234,9 @@ class Leader:
             return False
         log.commit_to(index)
         self._reads.resume()
+        held, self._held_reads = self._held_reads, []
+        for read_index, request in held:
+            self._complete(read_index, [request])
         if self._write_quorum.is_busy:
             self._write_quorum.reached([voter for voter in configuration.all_voters if progress[voter].match >= index])
         return True
@@ -228,10 +249,15 @@ class Leader:
             self._reads.resume()
 
     def count_own_entries(self) -> None:
-        """Count this node's own durable entries towards the quorum."""
-        own = self._state.progress.get(self._id)
-        if own is not None and own.maybe_update(self._log.stable) and self.maybe_commit():
+        """Count this node's own durable entries towards the quorum, and tell the members that can complete it."""
+        own, stable = self._state.progress.get(self._id), self._log.stable
+        if own is None or not own.maybe_update(stable):
+            return
+        if self.maybe_commit():
             self.broadcast_append()
+        for member, progress in self._state.progress.items():
+            if progress.sent_commit < stable and self._may_commit_early(member, progress):
+                self.maybe_send_append(member)
 
     # --- messages ----------------------------------------------------------------------------------
 
@@ -413,14 +439,11 @@ class Leader:
     def _on_read_request(self, message: Message) -> None:
         """Count a request of this term like a heartbeat response, but only for itself. DESIGN.md explains why."""
         request = ReadRequest(message.sender, message.entries[0].data)
-        if message.term == self._state.term and self._is_quorum_with(message.sender) and self._has_committed_in_term():
-            self._complete(self._log.durable_commit, [request])
+        state = self._state
+        if message.term == state.term and message.sender in state.quorum_partners and self._has_committed_in_term():
+            self._complete(state.visible_index, [request])
         else:
             self.read(request)
-
-    def _is_quorum_with(self, member: int) -> bool:
-        voters, outgoing = self._state.configuration.voters, self._state.configuration.outgoing
-        return joint_vote(voters, outgoing, {self._id: True, member: True}) is VoteResult.WON
 
     def serve_reads(self) -> None:
         """Complete all waiting reads, or start a round of heartbeats for them."""
@@ -428,9 +451,9 @@ class Leader:
             return
         configuration = self._state.configuration
         if configuration.voters == {self._id} and not configuration.outgoing:
-            self._complete(self._log.durable_commit, self._reads.take_waiting())
+            self._complete(self._state.visible_index, self._reads.take_waiting())
         else:
-            self._reads.begin(self._log.committed, self._id)
+            self._reads.begin(self._state.visible_index, self._id)
             self._read_quorum.begin_round()
             self._ask_voters()
 
@@ -460,12 +483,17 @@ class Leader:
     @property
     def pending_reads(self) -> int:
         """The number of requests for a read index that have no answer yet."""
-        return self._reads.count
+        return self._reads.count + len(self._held_reads)
 
     def _complete(self, index: int, requests: Sequence[ReadRequest]) -> None:
-        for sender, context in requests:
+        for request in requests:
+            sender, context = request
             if sender in (0, self._id):
                 self._state.answer_read(ReadState(index, context))
+            elif index > self._log.committed and not self._state.takes_early_commits(sender):
+                # The next leader's log may be shorter, and this member would wait for the index until it has grown.
+                if len(self._held_reads) < MAX_READS:
+                    self._held_reads.append((index, request))
             else:
                 entries = (Entry(0, 0, context),)
                 self._state.send(Message(MessageType.READ_INDEX_RESPONSE, sender, index=index, entries=entries))

@@ -1,8 +1,8 @@
 """Linearizable reads without a log entry: a leader confirms with a quorum that it still leads (Raft thesis §6.4).
 
-The leader notes its commit index and sends heartbeats. When a quorum has responded, a read may be served from any state
-that has applied that index. All waiting reads share one round of heartbeats. The heartbeats carry the number of the
-round, because responses to earlier heartbeats prove nothing (etcd-io/raft#397).
+The leader notes the last index that any member may have applied, and sends heartbeats. When a quorum has responded, a
+read may be served from any state that has applied that index. All waiting reads share one round of heartbeats. The
+heartbeats carry the number of the round, because responses to earlier heartbeats prove nothing (etcd-io/raft#397).
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class ReadRound:
     """The reads that share one confirmation."""
 
     number: int
-    index: int  # The commit index at the start of the round.
+    index: int  # The read index, as of the start of the round.
     requests: list[ReadRequest]
     acknowledged: dict[int, bool]  # True for each member that has confirmed the round, including the leader.
 

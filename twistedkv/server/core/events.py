@@ -169,6 +169,8 @@ class MemberEvents:
     def role_changed(self, state: SoftState) -> None:
         """The leader or this member's role has changed."""
         self.reads.set_alone(False)
+        if state.leader:
+            self.reads.repeat_uncommitted(self.node.commit)
         if self.leases.leading and state.role is not Role.LEADER:
             self.leases.follow()
         self.metrics.leader_changes += state.leader != 0

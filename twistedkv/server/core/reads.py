@@ -218,6 +218,12 @@ class ReadIndexQueue:
             self.lost_rounds += 1
             self._next_round = self._take_rounds(len(self._rounds)) + self._next_round
 
+    def repeat_uncommitted(self, committed: int) -> None:
+        """Repeat the confirmed rounds with an index above ``committed``, which a new leader's log may never reach."""
+        repeated = [read for index, reads in self._confirmed if index > committed for read in reads]
+        self._confirmed = deque((index, reads) for index, reads in self._confirmed if index <= committed)
+        self._next_round = repeated + self._next_round
+
     def expire(self) -> None:
         """Fail the reads that have timed out. Each list is in the order of the deadlines."""
         now_s = self.clock.seconds()

@@ -99,6 +99,11 @@ class Replicator:
         version = self._peers.version(leader) or self._release.others.known().get(leader)
         return version is not None and version.has_bound_proposals
 
+    def takes_early_commits(self, member_id: int) -> bool:
+        """Whether a member has announced, on the streams that are open now, that it takes early commit indexes."""
+        version = self._peers.version(member_id)
+        return version is not None and version.has_early_commits
+
     # --- from Raft ---------------------------------------------------------------------------------
 
     def send(self, messages: Sequence[Message]) -> None:

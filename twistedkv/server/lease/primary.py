@@ -106,13 +106,13 @@ class PrimaryLessor:
         await self._until_applied(0)
 
     async def up_to_date(self) -> None:
-        """Wait until this member is sure that it leads, and has applied everything that is committed now.
+        """Wait until this member is sure that it leads, and has applied all that any member may have applied.
 
         Raises:
             NotPrimaryError: this member does not lead.
             KVError: the quorum does not respond.
         """
-        await self._until_applied(self._raft_log.durable_commit)
+        await self._until_applied(self._node.visible_index)
 
     async def _until_applied(self, index: int) -> None:
         while not self._has_applied(index):

@@ -108,6 +108,7 @@ class StreamTests(NetworkCase):
             has_bound_proposals=True,
             has_separate_proposals=True,
             has_voter_reports=True,
+            has_early_commits=True,
         )
         self.assertEqual(self.one.version(2), expected)
 
