@@ -405,6 +405,9 @@ def _build_requests(
         timeout_s=timeout_s,
         memory=config.memory,
     )
+    reads = ReadIndexQueue(
+        reactor, timeout_s, ids.next, lifecycle, wal.writer.ownership, cluster.replication.leader_has_fast_reads
+    )
     proposer = Proposer(
         proposals=proposals,
         write_queues=write_queues,
@@ -413,6 +416,10 @@ def _build_requests(
         sweeper=state.sweeper,
         writer=wal.writer,
         lifecycle=lifecycle,
+        reads=reads,
+        may_be_ahead=lambda: (
+            node.leader in node.quorum_partners and cluster.replication.takes_early_commits(node.leader)
+        ),
     )
 
     def propose_revocation(request: InternalRaftRequest) -> Deferred[bytes]:
@@ -455,9 +462,6 @@ def _build_requests(
         # A full replica only refuses the writes of its own clients; an alarm would stop those of the whole cluster.
         raise_alarm=lambda: succeed(b"") if config.replica else proposer.propose_request(alarm),
         clock=reactor,
-    )
-    reads = ReadIndexQueue(
-        reactor, timeout_s, ids.next, lifecycle, wal.writer.ownership, cluster.replication.leader_has_fast_reads
     )
     apply_wait = ApplyWait(applier, reactor, timeout_s)
     read_memory = ReadMemory(reactor, config.memory)

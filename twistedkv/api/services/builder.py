@@ -180,7 +180,7 @@ def _maintenance(member: Member, headers: ResponseHeaders) -> MaintenanceService
         quota=requests.quota,
         reads=requests.reads,
         release=member.cluster.release,
-        send_snapshot=SnapshotStreams(state, member.config.data_dir).send,
+        send_snapshot=SnapshotStreams(state, member.requests.reads, member.config.data_dir).send,
         sweeper=state.sweeper,
         transfer=lambda target: transfer(member, target, requests.timeout_s),
         wal_writer=member.wal.writer,

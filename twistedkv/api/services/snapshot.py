@@ -14,6 +14,7 @@ from twisted.logger import Logger
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.rpc_pb2 import SnapshotResponse
 from twistedkv.protocols.rpc import Call
+from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.etcdfiles.writer import StateCopy, copy_state
 from twistedkv.server.persistence.database import MemberState
 from twistedkv.server.replies import until_writable
@@ -29,17 +30,22 @@ _log = Logger()
 class SnapshotStreams:
     """Sends snapshots to at most :data:`MAX_DOWNLOADS` clients at a time."""
 
-    def __init__(self, state: MemberState, directory: Path) -> None:
+    def __init__(self, state: MemberState, reads: ReadIndexQueue, directory: Path) -> None:
         self._state = state
+        self._reads = reads
         self._directory = directory
         self._running = 0
 
     async def send(self, call: Call) -> None:
-        """See :func:`send_snapshot`."""
+        """Like :func:`send_snapshot`, but first wait for the writes that other members have acknowledged."""
         if self._running >= MAX_DOWNLOADS:
             raise RPCError(Code.RESOURCE_EXHAUSTED, f"twistedkv: {MAX_DOWNLOADS} snapshots are being sent; try later")
         self._running += 1
         try:
+            if not await self._reads.catch_up():
+                _log.warn(
+                    "sending a snapshot that may lack acknowledged writes, because a linearizable read has failed"
+                )
             await send_snapshot(self._state, self._directory, call)
         finally:
             self._running -= 1

@@ -179,7 +179,7 @@ class V2AuthStore:
     def _propose(self, request: Request) -> Deferred[V2Event]:
         waiter = DeferredWaiter[V2Event]()
         self.proposer.propose_v2(request.SerializeToString(), waiter)
-        return waiter.deferred
+        return waiter.deferred.addCallback(self.proposer.after_leader)
 
 
 def _role_is_root() -> V2AuthError:

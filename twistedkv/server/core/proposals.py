@@ -14,9 +14,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
-from twisted.internet.defer import Deferred, fail
+from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
@@ -43,6 +43,7 @@ from twistedkv.raft.messages import ProposalDropped, Role
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.lostproposals import LostProposals
+from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.writequeues import WriteQueues
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.sizelimit import ALWAYS_FITS_BYTES, SizeLimit
@@ -53,6 +54,8 @@ from twistedkv.state.apply import Applier
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.operations import Transaction
 from twistedkv.state.v2.requests import ValueSet, encode_entry, is_v2_entry
+
+T = TypeVar("T")
 
 MAX_PENDING_BYTES = 64 << 20  # New requests are refused while those not proposed yet exceed this size.
 MAX_WAITING_BYTES = 128 << 20  # The same limit for all requests without an answer, including those sent to the leader.
@@ -373,6 +376,8 @@ class Proposer:
     sweeper: CompactionSweeper
     writer: WALWriter
     lifecycle: Lifecycle
+    reads: ReadIndexQueue
+    may_be_ahead: Callable[[], bool]  # Whether this member may apply an entry before its leader has committed it.
 
     def propose(
         self,
@@ -393,7 +398,7 @@ class Proposer:
             self.lifecycle.wake()
 
     def propose_request(self, request: InternalRaftRequest, *, leading: bool = False) -> Deferred[bytes]:
-        """Like :meth:`propose`, but slower and easier to use: returns a Deferred of the encoded response.
+        """Like :meth:`propose`, for administrative requests: returns a Deferred of the encoded response.
 
         Raises:
             google.protobuf.message.DecodeError: the request has unknown fields that are nested too deeply for an entry.
@@ -402,7 +407,17 @@ class Proposer:
         body = request.SerializeToString()
         InternalRaftRequest.FromString(body)
         self.propose(body, waiter, leading=leading)
-        return waiter.deferred
+        if request.HasField("authenticate"):
+            return waiter.deferred  # A member that has not applied a login holds the calls with its token.
+        return waiter.deferred.addCallback(self.after_leader)
+
+    def after_leader(self, result: T) -> Deferred[T]:
+        """Return the result of an applied request once the leader has committed it, too.
+
+        Members check permissions, quotas and alarms without a read index, so the leader must know a change of these
+        before its client does. A read request follows this member's acknowledgement of the entry on the same stream.
+        """
+        return self.reads.catch_up().addCallback(lambda _: result) if self.may_be_ahead() else succeed(result)
 
     def propose_v2(
         self, fields: bytes, waiter: Waiter[Any], *, leading: bool = False, decoded: ValueSet | None = None

@@ -14,8 +14,9 @@ from dataclasses import dataclass
 from itertools import takewhile
 from typing import NamedTuple
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, TimeoutError
 from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
 
 from twistedkv.errors import KVError, RequestTimeoutError, StoppedError, TooManyRequestsError
 from twistedkv.server.core.lifecycle import Lifecycle
@@ -25,6 +26,7 @@ RETRY_S = 0.5  # After this time without an answer, a new round starts (etcd rea
 # The shortest time between overlapping rounds. On a fast network, more rounds would only make their batches smaller.
 MIN_SPACING_S = 0.002
 ROUNDS_IN_FLIGHT = 8  # About this many rounds overlap if reads arrive steadily.
+CATCH_UP_S = 2.0  # The longest wait of catch_up(). It is below the usual timeout of clients.
 MAX_READS = 100_000  # New reads are refused while this many are waiting.
 
 
@@ -130,6 +132,15 @@ class ReadIndexQueue:
         done: Deferred[None] = Deferred()
         self.when_readable(lambda: done.callback(None), done.errback)
         return done
+
+    def catch_up(self) -> Deferred[bool]:
+        """Like :meth:`until_readable`, for work that must also succeed without a quorum. Fires with False then."""
+
+        def failed(failure: Failure) -> bool:
+            failure.trap(KVError, TimeoutError)
+            return False
+
+        return self.until_readable().addTimeout(CATCH_UP_S, self.clock).addCallbacks(lambda _: True, failed)
 
     def begin_round(self) -> bytes | None:
         """Start a round if one is due, and return its context. If it is too early, schedule the drive loop for it."""

@@ -1,11 +1,11 @@
 """The primary lessor, as etcd calls the leader's lessor: renews leases and returns their remaining TTL.
 
-A request may first have to wait for one of four conditions. The leader must be sure that it still leads; see
+A request may first have to wait for one of five conditions. The leader must be sure that it still leads; see
 :mod:`twistedkv.server.core.leaseclock`. An unknown lease may have been granted by an entry that is not applied yet, or
-by a new leader. A checkpoint of the remaining TTL must be cleared. And an expired lease must be revoked before its
-owner is told that it does not exist.
+by a new leader. A follower may have acknowledged a revocation that is not committed here. A checkpoint of the remaining
+TTL must be cleared. And an expired lease must be revoked before its owner is told that it does not exist.
 
-Any other lease is renewed at once, however many entries wait to be applied, so that leases do not expire on a busy
+Any other lease is renewed at once, however many entries wait in the apply queue, so that leases do not expire on a busy
 leader. Its revocation may be among these entries, as in etcd 3.7 with the feature gate FastLeaseKeepAlive.
 
 Source: etcd ``server/lease/lessor.go`` (Renew, Lookup), ``server/etcdserver/v3_server.go`` (LeaseRenew).
@@ -14,16 +14,22 @@ Source: etcd ``server/lease/lessor.go`` (Renew, Lookup), ``server/etcdserver/v3_
 from __future__ import annotations
 
 from functools import partial
+from typing import Final
 
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from twistedkv.errors import KVError, LeaderChangedError, LeaseNotFoundError
+from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.server.lease.timetolive import TimeToLive
 from twistedkv.server.parts import RequestParts
 from twistedkv.state.apply import Applier
+
+_REVOCATION: Final = (
+    b"\x4a"  # The tag of InternalRaftRequest.lease_revoke, with which the entry of a revocation begins.
+)
 
 
 class NotPrimaryError(Exception):
@@ -41,7 +47,13 @@ class PrimaryLessor:
         self._leases, self._reads, self._apply_wait = requests.leases, requests.reads, requests.apply_wait
         self._asking = False  # Whether a quorum is being asked to confirm this leader.
         self._waiting = DeferredGroup[None]()  # Requests that check their condition again when they are fired.
-        self._leases.changes.append(lambda: self._waiting.fire(None))
+        self._leases.changes.append(self._role_changed)
+        self._revocations: dict[int, int] = {}  # The index of each revocation that was committed early, by lease.
+        self._searched = 0  # The last entry that was searched for revocations.
+
+    def _role_changed(self) -> None:
+        self._revocations, self._searched = {}, 0
+        self._waiting.fire(None)
 
     def tick(self) -> None:
         """Keep the leadership confirmed while there are leases, so that a request does not wait for the quorum."""
@@ -50,7 +62,21 @@ class PrimaryLessor:
 
     def renew_at_once(self, lease_id: int) -> int | None:
         """Renew a lease if that needs no waiting; returns its TTL, or None if :meth:`renew` is needed."""
-        return self._leases.renew(lease_id) if lease_id in self._applier.lessor and self._has_applied(0) else None
+        is_ready = lease_id in self._applier.lessor and self._has_applied(self._revocation_index(lease_id))
+        return self._leases.renew(lease_id) if is_ready else None
+
+    def _revocation_index(self, lease_id: int) -> int:
+        """The index of a revocation that a follower may have applied before this member, or 0."""
+        log = self._raft_log
+        first, last = max(self._searched, log.applied, log.compacted) + 1, min(self._node.early_commit, log.last_index)
+        if first <= last:
+            applied = self._applier.applied_index
+            self._revocations = {lease: index for lease, index in self._revocations.items() if index > applied}
+            for entry in log.slice(first, last):
+                if entry.data.startswith(_REVOCATION):
+                    self._revocations[InternalRaftRequest.FromString(entry.data).lease_revoke.ID] = entry.index
+            self._searched = last
+        return self._revocations.get(lease_id, 0)
 
     async def renew(self, lease_id: int) -> int:
         """Renew a lease; returns its TTL.
@@ -83,7 +109,8 @@ class PrimaryLessor:
 
     async def find(self, lease_id: int) -> None:
         """Wait until this member is sure that it leads, and that a lease exists. Raises the errors of :meth:`renew`."""
-        await (self.until_certain() if lease_id in self._applier.lessor else self.up_to_date())
+        is_known = lease_id in self._applier.lessor
+        await (self._until_applied(self._revocation_index(lease_id)) if is_known else self.up_to_date())
         if lease_id not in self._applier.lessor:
             await self._rule_out_successor()
         if lease_id not in self._applier.lessor:

@@ -57,7 +57,7 @@ class LeaseResponder:
 
     def answer(self, queries: Sequence[LeaseQuery], reply: Reply) -> None:
         """Call ``reply`` with the answers, in one or more parts, now or later."""
-        # TTL queries wait until all committed entries are applied, and renewals must not wait for them.
+        # TTL queries wait until all acknowledged writes are applied, and renewals must not wait for them.
         if renewals := [query for query in queries if query.renew]:
             self._run(self._renew_all(renewals, reply), renewals, reply)
         if others := [query for query in queries if not query.renew]:
