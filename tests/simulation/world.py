@@ -21,6 +21,7 @@ from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.administrator import Administrator
 from tests.simulation.actors.cast import Cast
 from tests.simulation.actors.leasing import Promises
+from tests.simulation.checks.durability import DurabilityChecks
 from tests.simulation.checks.history import OperationHistory
 from tests.simulation.checks.locks import Tenures
 from tests.simulation.checks.raft import RunChecks
@@ -32,6 +33,7 @@ from tests.simulation.faults import Faults, repair_all
 from tests.simulation.limits import lowered_limits
 from tests.simulation.machines.chance import seeded_chance
 from tests.simulation.machines.clock import START_S, PowerCut, SimulatedClock
+from tests.simulation.machines.inequality import Inequality
 from tests.simulation.machines.machine import Machine
 from tests.simulation.machines.network import PERFECT, SimulatedNetwork
 from tests.simulation.machines.observed import Parts
@@ -87,7 +89,11 @@ class World:
         self.peak_bytes: Counter[str] = Counter()  # by buffer
         self.faults_met: set[str] = set()
         self.promises = Promises()
-        self.checks = RunChecks(lambda lease_id: self.promises.ended(lease_id, self.clock.seconds()), self.clock.wall_s)
+        self.checks = RunChecks(
+            lambda lease_id: self.promises.ended(lease_id, self.clock.seconds()),
+            self.clock.wall_s,
+            DurabilityChecks(self),
+        )
         self.truth = self.checks.truth
         self.history = OperationHistory(self.truth)
         self.tenures = Tenures(self.truth)
@@ -238,12 +244,16 @@ class World:
         self.note("chaos", 0)
         self.is_chaos = True
         self.network.quality = plan.quality
+        if plan.is_unequal:
+            random = Random(f"inequality {self.seed}")
+            self.network.inequality = Inequality(random, list(self.machines))
+            self.cast.start_crosscheckers(random)
         self.clock.callLater(2.0, Faults(self, list(plan.faults), plan.fault_pause_s).start)
         self.clock.callLater(2.0, self.cast.start_administrators)
         self._run_for(plan.chaos_s)
         self.note("peace", 0)
         self.is_chaos, self.over = False, True
-        self.network.quality = PERFECT
+        self.network.quality, self.network.inequality = PERFECT, None
         repair_all(self)
         self.cluster.stop_inviting()
 

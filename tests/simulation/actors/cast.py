@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from random import Random
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -11,6 +12,7 @@ from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.administrator import Administrator
 from tests.simulation.actors.certificates import AuthorityChanger, KeyLoser, redeem
 from tests.simulation.actors.clients import END_KEY, FIRST_KEY, SimulatedClient
+from tests.simulation.actors.crosschecking import KeyCrosschecker, LeaseCrosschecker
 from tests.simulation.actors.doctor import Doctor
 from tests.simulation.actors.guests import Browser, Doorkeeper, Guest
 from tests.simulation.actors.http.clients import HTTPClient
@@ -74,6 +76,10 @@ class Cast:
             self._start(Repeater(world, 6.0, check_restore), Doctor(world))
             self._start(Repeater(world, 1.0, check_retention))
         self._start(Repeater(world, 0.25, _measure_buffers))
+
+    def start_crosscheckers(self, random: Random) -> None:
+        """Start those who ask another member after each answer."""
+        self._start(KeyCrosschecker(self._world, "x", random), LeaseCrosschecker(self._world, b"lx", random))
 
     def start_administrators(self) -> None:
         """Start those who change the cluster."""

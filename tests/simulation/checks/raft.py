@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 from zlib import crc32
 
+from tests.simulation.checks.durability import DurabilityChecks
 from tests.simulation.checks.quotas import QuotaHistory
 from tests.simulation.checks.truth import AppliedEntry, Truth, V2Facts, Violation
 from twistedkv.pb.kv_pb2 import KeyValue
@@ -63,14 +64,20 @@ class RunChecks:
     Args:
         lease_ended: called when a lease is revoked.
         wall_s: returns the true time of day.
+        durability: the checks of the disks.
     """
 
-    def __init__(self, lease_ended: Callable[[int], None], wall_s: Callable[[], float]) -> None:
+    def __init__(
+        self, lease_ended: Callable[[int], None], wall_s: Callable[[], float], durability: DurabilityChecks
+    ) -> None:
         self.truth = Truth(wall_s)
         self.quotas = QuotaHistory(self.truth)
         self._lease_ended = lease_ended
         self.leaders: dict[int, int] = {}  # by term
         self.elections = 0
+        self.revocations: dict[int, int] = {}  # by lease: the index of the entry
+        self.commit_at_renewal: dict[int, int] = {}  # by lease: the leader's commit index at the first renewal
+        self._durability = durability
         self._votes: dict[tuple[int, int], int] = {}  # by member and term
         self._applied_before: dict[bytes, int] = {}  # the last applied index when each read request was first sent
         self._applied_at: dict[bytes, int] = {}  # by the data of the entry, which has the id of its request
@@ -80,7 +87,8 @@ class RunChecks:
     # --- messages ------------------------------------------------------------------------------------
 
     def sent(self, message: Message) -> None:
-        """Check a vote or a read index."""
+        """Check a vote, an acknowledgement, a commit index or a read index."""
+        self._durability.sent(message)
         if message.type is MessageType.VOTE_RESPONSE and not message.reject:
             self._voted(message.sender, message.term, message.to)
         elif message.type is MessageType.READ_INDEX:
@@ -116,6 +124,8 @@ class RunChecks:
         node = member.wal.node
         if node.role is Role.LEADER and self.leaders.get(node.term) != member.cluster.member_id:
             self._leads(member)
+        if node.role is Role.LEADER:
+            self._durability.leads(member)
         committed, applied, revision = (
             node.commit,
             member.state.applier.applied_index,
@@ -176,14 +186,19 @@ class RunChecks:
             watched.tree(member.state.applier.v2),
         )
         is_first = self.truth.apply(index, applied, member.wal.node.term)
+        if is_first:
+            self._durability.first_applied(watched.name, index, entry.term)
         if is_first and entry.data and self._applied_at.setdefault(entry.data, index) != index:
             raise Violation(f"a request is applied twice, at {self._applied_at[entry.data]} and at {index}")
         if is_first and outcome.revoked:
+            self.revocations.setdefault(outcome.revoked, index)
             self._lease_ended(outcome.revoked)
         if is_first and outcome.shuts_out:
             self.truth.revoked_at.setdefault(outcome.shuts_out, store.revision)
         if entry.type is not EntryType.NORMAL or outcome.changes_members:
             self.truth.members_after(index, member.cluster.membership)
+            if is_first:
+                self._durability.members_changed(index, entry.term)
 
     def loaded(self, name: str, loaded: LoadedState) -> None:
         """Check a state that a member has loaded from its database or from a snapshot.

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from tests.simulation.checks.truth import Violation
-from tests.simulation.machines.condition import Condition
+from tests.simulation.machines.condition import Condition, Device
 from tests.simulation.machines.database import Database, MemoryDatabase, SQLiteDatabase
+from tests.simulation.machines.observed import ObservedLog
 from tests.simulation.machines.process import Process
 from twistedkv.config.options import Config
+from twistedkv.raft.node import RaftNode
 from twistedkv.server.member import Member
 
 RESTART_S = 1.0  # The delay after a failed start.
@@ -49,6 +52,7 @@ class Machine:
         else:
             self.database = MemoryDatabase(lambda: self.condition.database)
         self.process: Process | None = None
+        self.log: ObservedLog | None = None  # the last one that was opened, also after its process has ended
         self.log_written_s = 0.0
         self.lives = 0
         self.removed = False  # the member knows that it was removed, and does not restart
@@ -61,6 +65,13 @@ class Machine:
     def member(self) -> Member | None:
         """The member, if it runs."""
         return None if self.process is None else self.process.member
+
+    @property
+    def node(self) -> RaftNode | None:
+        """The Raft node of the member, or the one that stands in for it during a repair."""
+        if self.process is None:
+            return None
+        return self.process.platform.recovering_node if self.member is None else self.member.wal.node
 
     @property
     def serves(self) -> bool:
@@ -80,6 +91,17 @@ class Machine:
     def wall_s(self) -> float:
         """The time of day, as this machine has it."""
         return self.world.clock.wall_s() + self.condition.clock_offset_s
+
+    def device_of(self, thread: str) -> Device:
+        """Like :meth:`Condition.device_of`, with the lasting slowness of the log's disk."""
+        device, inequality = self.condition.device_of(thread), self.world.network.inequality
+        if thread == "wal" and inequality is not None:
+            return replace(device, delay_s=max(device.delay_s, inequality.sync_s(self.member_id)))
+        return device
+
+    def has_synced(self, index: int, term: int) -> bool:
+        """Whether this entry would survive a power cut."""
+        return self.log is not None and self.log.has_synced(index, term)
 
     def log_is_written(self) -> None:
         """Set the time of the log's file."""

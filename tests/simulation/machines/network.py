@@ -17,6 +17,7 @@ from twisted.python.monkey import MonkeyPatcher
 
 from tests.simulation.machines.clock import ProcessTime, SimulatedClock
 from tests.simulation.machines.deliveries import NOTICE_S, Delivery, Question, Site
+from tests.simulation.machines.inequality import Inequality
 from twistedkv.protocols.peer.interfaces import PeerReply, PeerVersion
 from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.raft.messages import PROPOSALS, Message, MessageType
@@ -80,6 +81,8 @@ class SimulatedNetwork:
         self.quality = PERFECT
         self.has_extensions = has_extensions
         self.without_reports: set[int] = set()  # members that lack only this extension
+        self.without_early_commits: set[int] = set()  # the same
+        self.inequality: Inequality | None = None
         self._report_random = Random(0)
         self._has_firewalls = has_firewalls
         self._ports: dict[int, SimulatedTransport] = {}  # of running processes
@@ -97,6 +100,10 @@ class SimulatedNetwork:
     def damaged_share(self) -> float:
         """The share of snapshots that are damaged during the transfer."""
         return self.quality.snapshots_damaged
+
+    def takes_early_commits(self, member: int) -> bool:
+        """Whether a member announces this extension."""
+        return self.has_extensions and member not in self.without_early_commits
 
     # --- partitions ----------------------------------------------------------------------------------
 
@@ -220,6 +227,8 @@ class SimulatedNetwork:
     def _arrive(self, source: int, port: SimulatedTransport, batch: list[bytes]) -> None:
         way = (source, port.me)
         added_s = max(self.observer.added_delay_s(member, self.random) for member in way)
+        if self.inequality is not None:
+            added_s += self.inequality.link_s(*way)
         arrives_s = self.clock.seconds() + self.delay_s() + added_s
         if not (self.quality.reordered and self.random.random() < self.quality.reordered):
             arrives_s = self._free_s[way] = max(arrives_s, self._free_s.get(way, 0.0))
@@ -314,7 +323,7 @@ class SimulatedTransport:
             batches_leases=extended,
             has_fast_reads=extended,
             has_bound_proposals=extended,
-            has_early_commits=extended,
+            has_early_commits=self._network.takes_early_commits(member_id),
             has_voter_reports=extended and member_id not in self._network.without_reports,
             election_timeout_ms=self._election_timeout_ms if extended else 0,
         )

@@ -42,6 +42,20 @@ class ObservedLog(WAL):
     def sync_s(self, value: float) -> None:
         """Ignores the real duration."""
 
+    @property
+    def synced_index(self) -> int:
+        """The last index. The base class changes it only after a sync."""
+        return self._last_index
+
+    @property
+    def synced_term(self) -> int:
+        """The term of the last hard state that was synced."""
+        return self._durable_state.term
+
+    def has_synced(self, index: int, term: int) -> bool:
+        """Whether this entry was synced, or a snapshot that replaces it."""
+        return index <= self._snapshot.index or self._term(index) == term
+
     def append(self, hard_state: HardState | None, entries: Sequence[Entry]) -> None:
         self.report(entries)
         super().append(hard_state, entries)

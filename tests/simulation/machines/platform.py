@@ -46,7 +46,7 @@ class SimulatedPlatform(Platform):
         self._world = machine.world
         self.random = Random(self._world.random.random())
         self.disk = SimulatedDisk(
-            self._world.random, lambda: machine.kill(power_cut=True), process.time, lambda: machine.condition.log
+            self._world.random, lambda: machine.kill(power_cut=True), process.time, partial(machine.device_of, "wal")
         )
         self.server_tls = self.client_tls = None  # for connections between members, which need none here
         self._workers: list[SimulatedWorker] = []
@@ -75,7 +75,7 @@ class SimulatedPlatform(Platform):
         return self._machine.condition.cpu_share * self.monotonic_s()
 
     def new_worker(self, name: str) -> Any:
-        worker = SimulatedWorker(self.reactor, self._world.random, lambda: self._machine.condition.device_of(name))
+        worker = SimulatedWorker(self.reactor, self._world.random, partial(self._machine.device_of, name))
         self._workers.append(worker)
         return worker
 
@@ -109,6 +109,7 @@ class SimulatedPlatform(Platform):
             self._machine.log_refused(error)
             raise
         self._machine.log_accepted()
+        self._machine.log = log
         self._logs.append(log)
         log.persists = self._process.persists
         log.writes = self._process.machine.log_is_written

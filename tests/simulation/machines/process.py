@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from twisted.internet.interfaces import IProtocol
@@ -150,6 +151,7 @@ class Process:
         member.state.applier.outcome = self._outcome
         member.events.applied_one = self._applied_one
         member.events.has_loaded = self.has_loaded
+        member.requests.leases.renew = partial(self._renew, member)
 
     def has_loaded(self, loaded: LoadedState) -> None:
         """Check a state that was loaded from the database or from a snapshot."""
@@ -173,6 +175,13 @@ class Process:
             self._world.note("install", self.machine.member_id)
             self._world.installing(self.machine.member_id)
         self._was_installing = installing
+
+    def _renew(self, member: Member, lease_id: int) -> int | None:
+        leases = member.requests.leases
+        ttl_s = type(leases).renew(leases, lease_id)
+        if ttl_s is not None:
+            self._checks.commit_at_renewal.setdefault(lease_id, member.wal.node.commit)
+        return ttl_s
 
     def _outcome(self, outcome: AppliedResult) -> None:
         self._checked(self._checks.applied, self._watched, self._member, outcome)
