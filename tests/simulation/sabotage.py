@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from copy import copy
 from functools import partial
@@ -274,6 +274,52 @@ def _take_unwritten(node: RaftNode) -> Any:
         return _take_durable(node)
 
 
+def _take_unwritten_as_follower(node: RaftNode) -> Any:
+    return _take_durable(node) if node.role is Role.LEADER else _take_unwritten(node)
+
+
+def _with_any_voter(method: Callable[..., Any]) -> Callable[..., Any]:
+    """A method of a leader that takes itself and any other voter for a quorum."""
+
+    def replacement(leader: Leader, *arguments: Any) -> Any:
+        with MonkeyPatcher((leader._state, "quorum_partners", leader._state.configuration.voters - {leader._id})):
+            return method(leader, *arguments)
+
+    return replacement
+
+
+def _without_early_commits(method: Callable[..., Any]) -> Callable[..., Any]:
+    """A method of a leader that takes its own commit index for the last entry that any member has applied."""
+
+    def replacement(leader: Leader, *arguments: Any) -> Any:
+        with MonkeyPatcher((leader._state, "early_commit", 0)):
+            return method(leader, *arguments)
+
+    return replacement
+
+
+def _to_any_member(method: Callable[..., Any]) -> Callable[..., Any]:
+    """A method of a leader that assumes that all members take early commits."""
+
+    def replacement(leader: Leader, *arguments: Any) -> Any:
+        with MonkeyPatcher((leader._state, "takes_early_commits", lambda _: True)):
+            return method(leader, *arguments)
+
+    return replacement
+
+
+async def _apply_own_commits(primary: PrimaryLessor) -> None:
+    await primary._until_applied(primary._raft_log.durable_commit)
+
+
+_send_append = Leader.maybe_send_append
+
+
+def _announce_unwritten(leader: Leader, member: int, **options: bool) -> bool:
+    with MonkeyPatcher((leader._log, "stable", leader._log.last_index)):
+        return _send_append(leader, member, **options)
+
+
 def _nothing(*_: object) -> None:
     """Takes the place of a safeguard."""
 
@@ -295,7 +341,7 @@ LACKING: dict[str, partial[MonkeyPatcher]] = {
         "handover": [(Watchdog, "_judge", lambda _: StuckReason.NO)],
         "order-of-read-rounds": [(ReadIndexQueue, "_count_confirmed", _confirm_later_rounds)],
         "ids-of-read-rounds": [(ReadIndexQueue, "_count_confirmed", _confirm_the_oldest_round)],
-        "quorum-of-follower-reads": [(Leader, "_is_quorum_with", lambda *_: True)],
+        "quorum-of-follower-reads": [(Leader, "_on_read_request", _with_any_voter(_on_read_request))],
         "commit-before-follower-reads": [(Leader, "_on_read_request", _answer_before_a_commit)],
         "scope-of-follower-reads": [(Leader, "_on_read_request", _confirm_rounds_by_request)],
         "term-of-proposals": [(Follower, "propose", lambda follower, entries, **_: _forward(follower, entries))],
@@ -305,6 +351,17 @@ LACKING: dict[str, partial[MonkeyPatcher]] = {
         "extension-after-renewals": [(LeaseClock, "renew", _renew_and_shorten)],
         "read-for-unknown-leases": [(PrimaryLessor, "_rule_out_successor", PrimaryLessor.until_certain)],
         "sync-before-applying": [(RaftNode, "take_durable", _take_unwritten)],
+        "early-commits-in-reads": [
+            (Leader, "serve_reads", _without_early_commits(Leader.serve_reads)),
+            (Leader, "_on_read_request", _without_early_commits(_on_read_request)),
+        ],
+        "early-commits-in-time-to-live": [(PrimaryLessor, "up_to_date", _apply_own_commits)],
+        "early-commits-in-renewals": [(PrimaryLessor, "_revocation_index", lambda *_: 0)],
+        "leader-sync-before-early-commits": [(Leader, "maybe_send_append", _announce_unwritten)],
+        "follower-sync-before-early-commits": [(RaftNode, "take_durable", _take_unwritten_as_follower)],
+        "quorum-of-early-commits": [(Leader, "_may_commit_early", _with_any_voter(Leader._may_commit_early))],
+        "extension-for-early-commits": [(Leader, "_may_commit_early", _to_any_member(Leader._may_commit_early))],
+        "extension-for-early-reads": [(Leader, "_complete", _to_any_member(Leader._complete))],
         "limit-of-reads": [(MemoryAccount, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],
         "limit-of-v2-events": [(V2History, "_trim", _nothing)],
