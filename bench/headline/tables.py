@@ -91,6 +91,16 @@ TABLES: Final = {
         },
         Column("median ms", lambda run: run.sent.median_ms, ".1f"),
     ),
+    "writes": Table(
+        "Put through a follower, 1 client, syncs of 3 ms",
+        {
+            f"Members {distance_ms} ms apart": LoadTest(
+                replace(_ZONES, round_trip_ms=distance_ms), Load(Method.PUT, 1), at_follower=True
+            )
+            for distance_ms in (20, 2)
+        },
+        Column("median ms", lambda run: run.sent.median_ms, ".1f"),
+    ),
     "follower": Table(
         "Through a follower, three members on one machine",
         {
@@ -156,7 +166,7 @@ TABLES: Final = {
         _COSTS,
     ),
 }
-DEFAULT_TABLES: Final = ("reads", "outage", "errors", "zones", "follower", "single")
+DEFAULT_TABLES: Final = ("reads", "outage", "errors", "zones", "writes", "follower", "single")
 
 # The rows of README's chart. All have three members with mutual TLS and a user.
 SUMMARY: Final = (

@@ -49,12 +49,13 @@ class Step(NamedTuple):
     name: str
     at_leader: int
     at_replica: int
-    reads: int = 0  # The linearizable reads in series. Each takes a follower one round trip less than a replica.
+    lease_queries: int = 0  # The renewals and TTL queries in series. Only they take a follower longer than the leader.
     # An agent writes its instances in rounds. This many parts of the operation may first wait for an earlier round.
     rounds: int = 0
 
     def at(self, role):
-        return {"leader": self.at_leader, "follower": self.at_replica - self.reads, "replica": self.at_replica}[role]
+        at_follower = self.at_leader + self.lease_queries
+        return {"leader": self.at_leader, "follower": at_follower, "replica": self.at_replica}[role]
 
 
 class User:
@@ -190,7 +191,7 @@ class User:
 
 KEYS = (
     Step("put", 1, 2),
-    Step("get", 1, 2, reads=1),
+    Step("get", 1, 2),
     Step("serializable_get", 0, 0),
     Step("transaction", 1, 2),
     Step("delete", 1, 2),
@@ -199,10 +200,10 @@ KEYS = (
 )
 LEASES_AND_LOCKS = (
     Step("grant_lease", 1, 2),
-    Step("renew_lease", 0, 1),
-    Step("time_to_live", 0, 1),
+    Step("renew_lease", 0, 1, lease_queries=1),
+    Step("time_to_live", 0, 1, lease_queries=1),
     Step("lock_service", 1, 2),
-    Step("time_to_live_with_keys", 0, 1),
+    Step("time_to_live_with_keys", 0, 1, lease_queries=1),
     Step("unlock", 1, 2),
     Step("revoke_lease", 1, 2),
     Step("python_lock_with_its_lease", 2, 4),
@@ -210,9 +211,9 @@ LEASES_AND_LOCKS = (
 )
 KEYS_WITH_TTL = (
     Step("python_put_with_ttl", 2, 4),
-    Step("http_put_with_ttl", 3, 6, reads=1),
-    Step("http_renew_ttl", 1, 3, reads=1),
-    Step("http_get_with_ttl", 1, 3, reads=1),
+    Step("http_put_with_ttl", 3, 6),
+    Step("http_renew_ttl", 1, 3, lease_queries=1),
+    Step("http_get_with_ttl", 1, 3, lease_queries=1),
     Step("v2_put_with_ttl", 1, 2),
     Step("v2_renew_ttl", 1, 2),
     Step("v2_get_with_ttl", 0, 0),
@@ -223,8 +224,8 @@ AGENT = (
     Step("agent_maintenance", 1, 2),
     Step("agent_deregister", 3, 6, rounds=1),
 )
-IMPORT = (Step("import_keys", 5, 10, reads=3), Step("import_keys_with_ttls", 6, 12, reads=3))
-LOGIN = (Step("log_in", 2, 4, reads=1),)
+IMPORT = (Step("import_keys", 5, 10), Step("import_keys_with_ttls", 6, 12))
+LOGIN = (Step("log_in", 2, 4),)
 
 
 async def enable_auth(world):
@@ -285,7 +286,7 @@ class RoundTripTests(DistantCase):
     def check(self, steps):
         wrong = {}
         for (step, role, clients), counted in self.counts(steps).items():
-            expected, per_round = step.at(role), 1 if role == "leader" else 2
+            expected, per_round = step.at(role), 2 if role == "replica" else 1
             if not expected <= counted <= expected + (step.rounds * per_round if clients > 1 else 0):
                 wrong[step.name, role, clients] = counted
         self.assertEqual(wrong, {})
@@ -295,14 +296,18 @@ class RoundTripTests(DistantCase):
         self.check(KEYS)
 
     @slow
-    def test_reads_are_fast_only_if_the_leader_announces_it(self):
+    def test_a_follower_saves_a_round_trip_only_with_the_extensions(self):
         put, get = KEYS[:2]
         counted = self.counts((put, get), has_extensions=False)
+        self.assertEqual([counted[put, role, 1] for role in ROLES], [1, 2, 2])
         self.assertEqual([counted[get, role, 1] for role in ROLES], [1, 2, 2])
         self.assertEqual([counted[get, role, CLIENTS] for role in ROLES], [1, 4, 4])
 
     def test_concurrent_puts_wait_for_one_disk_only(self):
-        """That is for half of the sync in progress, on average, and then for their own."""
+        """That is for half of the sync in progress, on average, and then for their own.
+
+        A follower waits for the later of two disks, its own and the leader's. That median is 1 + √0.5 syncs.
+        """
         sync_s, syncs = 0.02, {}
 
         async def put(world, client, delay_s):
@@ -314,14 +319,14 @@ class RoundTripTests(DistantCase):
         async def scenario(world):
             for machine in world.machines.values():
                 machine.condition.log.delay_s = sync_s
-            for role, round_trips in (("leader", 1), ("follower", 2)):
+            for role in ("leader", "follower"):
                 async with Client.over(world.channel(role)) as client:
                     puts = [Deferred.fromCoroutine(put(world, client, number / CLIENTS)) for number in range(CLIENTS)]
-                    syncs[role] = (median(await all_of(puts)) - round_trips * ROUND_TRIP_S) / sync_s
+                    syncs[role] = (median(await all_of(puts)) - ROUND_TRIP_S) / sync_s
 
         self.play(scenario)
-        for role, count in syncs.items():
-            self.assertTrue(1 < count < 1.6, (role, count))
+        for role, limit in (("leader", 1.6), ("follower", 1.8)):
+            self.assertTrue(1 < syncs[role] < limit, (role, syncs[role]))
 
     @slow
     def test_leases_and_locks(self):

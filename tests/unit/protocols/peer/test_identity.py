@@ -52,6 +52,8 @@ class IdentityTests(SynchronousTestCase):
         self.assertFalse(sender_version({"x-twistedkv-extensions": "lease-batches"}).has_fast_reads)
         self.assertTrue(sender_version(self.fields).has_bound_proposals)
         self.assertFalse(sender_version({"x-twistedkv-extensions": "fast-reads"}).has_bound_proposals)
+        self.assertTrue(sender_version(self.fields).has_early_commits)
+        self.assertFalse(sender_version({"x-twistedkv-extensions": "fast-reads"}).has_early_commits)
 
     def test_election_timeout(self) -> None:
         own = replace(self.identity, election_timeout_ms=1500).extensions
