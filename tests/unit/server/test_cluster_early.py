@@ -119,6 +119,19 @@ class RaceTests(WiredCase):
         self.successResultOf(self.finished(store.create_role(replace(v2auth.GUEST_ROLE, name="r"))))
         self.assertEqual(v2auth.stored_role(self.a.member.state.applier.v2, "r").name, "r")
 
+    def test_leases_are_renewed_while_no_follower_can_sync(self):
+        """Reads wait, because a follower could end its sync and acknowledge the write at any time."""
+        disk = self.b.slow_disk()
+        write = self.b.put(b"k")
+        self.run_for(5)
+        read = self.a.read()
+        self.assertEqual(self.successResultOf(self.finished(self.a.member.leases.primary.renew(LEASE))), 60)
+        self.run_for(1)
+        self.assertFalse(read.done)
+        disk.release()
+        self.done(write, read)
+        self.assertEqual((write.error, read.error), (None, None))
+
     def test_a_read_does_not_wait_for_entries_that_a_new_leader_lacks(self):
         """Only the leader has written them. Its successor's log ends before the read's index."""
         self.b.slow_disk()
