@@ -14,7 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from importlib.machinery import EXTENSION_SUFFIXES
 
 from bench.instructions import ROOT, CountError
-from bench.instructions.loads import FEATURES, PUT, Cost, count_all, count_put
+from bench.instructions.cluster import count_cluster
+from bench.instructions.loads import FEATURES, PUT, Cost, count_put, count_single
 from bench.instructions.record import FILE, NoReferenceError, Record, Verdict, reference, this_environment
 
 _COMMAND = "python -m bench.instructions"
@@ -33,7 +34,10 @@ def main() -> int:
     parser.add_argument("--record", action="store_true", help=f"write the figures to {FILE}")
     parser.add_argument("--where", action="store_true", help="also list the functions that execute the most")
     parser.add_argument("--features", action="store_true", help="also count encryption, backups and checksums")
+    parser.add_argument("--cluster", action="store_true", help="count only the cluster, and do not compare")
     arguments = parser.parse_args()
+    if arguments.cluster and (arguments.record or arguments.features):
+        parser.error("--record and --features need the single member, which --cluster leaves out")
     if shutil.which("valgrind") is None:
         raise CountError("valgrind is missing; on Debian, run `apt-get install valgrind`")
     if arguments.record and _is_compiled():
@@ -41,19 +45,21 @@ def main() -> int:
     compileall.compile_dir(ROOT / "twistedkv", quiet=2)  # under valgrind, that would take much longer
 
     environment = this_environment()
+    count = count_cluster if arguments.cluster else _count_all
     with ThreadPoolExecutor(max_workers=1) as beside:
-        expected = None if arguments.record else beside.submit(_reference, environment)
-        costs = count_all()
+        expected = None if arguments.record or arguments.cluster else beside.submit(_reference, environment)
+        costs = count()
     counted = {title: cost.each for title, cost in costs.items()}
     if arguments.where:
         _show_functions("instructions, by C function", costs)
-        _show_functions("bytecodes, by Python function", count_all(counts_bytecodes=True))
+        _show_functions("bytecodes, by Python function", count(counts_bytecodes=True))
     if arguments.features:
         _show_features(counted[PUT])
     if expected is None:
-        Record(counted, environment).write(ROOT)
         _show(counted)
-        print(f"Recorded in {FILE}.")
+        if arguments.record:
+            Record(counted, environment).write(ROOT)
+            print(f"Recorded in {FILE}.")
         return 0
     try:
         return compare(counted, expected.result())
@@ -80,6 +86,10 @@ def compare(counted: Mapping[str, int], expected: Mapping[str, int]) -> int:
     failures = len(verdicts) - successes
     print(f"FAILED (failures={failures}, successes={successes})" if failures else f"PASSED (successes={successes})")
     return int(failures > 0)
+
+
+def _count_all(counts_bytecodes: bool = False) -> dict[str, Cost]:
+    return count_single(counts_bytecodes) | count_cluster(counts_bytecodes)
 
 
 def _reference(environment: dict[str, str]) -> dict[str, int]:

@@ -10,13 +10,13 @@ import ssl
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict
 from pathlib import Path
 
 from bench.instructions import DATA, ROOT, SOCKET, CountError
-from bench.instructions.stepped import MARK_PREFIX, Setup
+from bench.instructions.stepped import MARK_PREFIX, STARTING, Setup
 from twistedkv.protocols.grpc.client import GrpcClientConnection
 
 # Unlike callgrind, cachegrind does not follow calls, which would say little about Python code.
@@ -24,11 +24,13 @@ _VALGRIND = ("valgrind", "--tool=cachegrind", "--cache-sim=no", "--quiet", "--vg
 _INHERITED = ("PATH", "LD_LIBRARY_PATH", "VALGRIND_LIB")  # Other variables could change what Python or a library does.
 _ANSWER_TIMEOUT_S = 900  # This timeout only guards against a process that hangs.
 _MAX_STEPS = 100  # The maximum number of steps for one exchange.
+_START_STEP_S = 0.1
+_START_STEPS = 600
 _READ_BYTES = 1 << 16
 
 
 class Driver:
-    """A member that runs only while its clients wait. Use it in a ``with`` block.
+    """A member that runs only while its clients wait. Use it in a ``with`` block, and call :func:`start` first.
 
     Args:
         directory: for the member's files.
@@ -39,9 +41,13 @@ class Driver:
         self._setup = setup
         self._links: dict[ssl.SSLSocket, GrpcClientConnection] = {}
         self._opened = ExitStack()
+        self._inputs = select.epoll()
+        self._passed_s = 0.0  # The time that has passed since the member last ran.
+        self._is_started = False
 
     def __enter__(self) -> Driver:
-        command = [sys.executable, "-m", "bench.instructions.stepped", json.dumps(asdict(self._setup))]
+        inputs = self._inputs.fileno()
+        command = [sys.executable, "-m", "bench.instructions.stepped", json.dumps(asdict(self._setup)), str(inputs)]
         if not self._setup.counts_bytecodes:
             command = [*_VALGRIND, f"--cachegrind-out-file={MARK_PREFIX}%p", *command]
         inherited = {name: value for name, value in os.environ.items() if name in _INHERITED}
@@ -49,19 +55,27 @@ class Driver:
             command,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
+            pass_fds=[inputs],
             cwd=self.directory,
             env={**inherited, "PYTHONPATH": str(ROOT), "PYTHONHASHSEED": "0"},
             text=True,
         )
-        with ExitStack() as opened:
-            opened.enter_context(self._process)
-            opened.callback(self._process.kill)
-            self._answer()
-            self._opened = opened.pop_all()
+        self._opened.enter_context(self._inputs)
+        self._opened.enter_context(self._process)
+        self._opened.callback(self._process.kill)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._opened.close()
+
+    @property
+    def has_input(self) -> bool:
+        """Whether one of the member's sockets needs to be served. Asking does not run the member."""
+        return bool(self._inputs.poll(0))
+
+    def let_pass(self, seconds: float) -> None:
+        """Let time pass without running the member. It notices that in its next step."""
+        self._passed_s += seconds
 
     def connect(self) -> GrpcClientConnection:
         """Open a connection with TLS and a client's certificate. What is written to it is sent by :meth:`run_until`."""
@@ -94,7 +108,8 @@ class Driver:
             output = connection.take_output()
             if output:
                 link.sendall(output)
-        self._ask(f"step {seconds}")
+        self._is_started = self._ask(f"step {self._passed_s + seconds}") != STARTING
+        self._passed_s = 0.0
         readable, _, _ = select.select(self._links, [], [], 0)
         for link in readable:
             with suppress(ssl.SSLWantReadError):
@@ -131,6 +146,30 @@ class Driver:
             details = log.read_text() if log.exists() else ""
             raise CountError(f"the member has ended with status {self._process.wait()}\n{details}".strip())
         return answer
+
+
+def start(members: Sequence[Driver]) -> None:
+    """Let time pass until all members of a cluster serve clients."""
+    for member in members:
+        member._is_started = member._answer() != STARTING
+    for _ in range(_START_STEPS):
+        if all(member._is_started for member in members):
+            return
+        for member in members:
+            member.step(_START_STEP_S)
+            settle(members)
+    raise CountError("the member has not started")
+
+
+def settle(members: Sequence[Driver]) -> None:
+    """Run the members in turn until none has input. Those without input are skipped, because a step has a cost."""
+    for _ in range(_MAX_STEPS):
+        if not any(member.has_input for member in members):
+            return
+        for member in members:
+            if member.has_input:
+                member.step()
+    raise CountError("the members keep sending messages while their clocks stand still")
 
 
 def read_counts(text: str) -> Counter[str]:

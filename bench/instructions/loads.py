@@ -13,7 +13,7 @@ from random import Random
 from tempfile import TemporaryDirectory
 
 from bench.instructions import DATA, KEYS, CountError
-from bench.instructions.driver import Driver
+from bench.instructions.driver import Driver, start
 from bench.instructions.stepped import Setup
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.protocols.grpc.client import GrpcClientConnection
@@ -55,8 +55,8 @@ class Cost:
         return round(self.by_function.total() / self.operations)
 
 
-def count_all(counts_bytecodes: bool = False) -> dict[str, Cost]:
-    """Count each kind of operation on a member with the default options."""
+def count_single(counts_bytecodes: bool = False) -> dict[str, Cost]:
+    """Count each kind of operation on a single member with the default options."""
     with _clients(Setup(counts_bytecodes=counts_bytecodes)) as clients:
         put = clients.count_puts()
         ranges = clients.count_ranges()
@@ -83,6 +83,7 @@ def _clients(setup: Setup) -> Iterator[_Clients]:
         (directory / _KEY_FILE).touch(mode=0o600)
         (directory / _KEY_FILE).write_text(f"{'A' * 43}=\n")  # 32 zeros
         with Driver(directory, setup) as driver:
+            start([driver])
             clients = _Clients(driver, has_backups="backup-dir" in setup.options)
             clients.fill()
             yield clients
@@ -127,7 +128,7 @@ class _Clients:
         self._driver.run_until(lambda: all(watcher.is_created for watcher in watchers))
         cost = self.count_sequential_puts()
         received = {watcher.events for watcher in watchers}
-        _expect("the numbers of events", received, {_WARM_UP + SEQUENTIAL_PUTS})
+        expect("the numbers of events", received, {_WARM_UP + SEQUENTIAL_PUTS})
         return cost
 
     def _count(self, request: _Request, number: int, connections: Sequence[GrpcClientConnection]) -> Cost:
@@ -154,7 +155,7 @@ class _Clients:
         connection.call("/etcdserverpb.KV/Put", request.SerializeToString(), self._on_put)
 
     def _on_put(self, code: int, text: str, message: bytes) -> None:
-        _expect("the status of a Put", (code, text), (0, ""))
+        expect("the status of a Put", (code, text), (0, ""))
         revision = pb.PutResponse.FromString(message).header.revision
         if revision in self._revisions:
             raise CountError(f"two Puts have the revision {revision}")
@@ -166,9 +167,9 @@ class _Clients:
         connection.call("/etcdserverpb.KV/Range", request.SerializeToString(), partial(self._on_range, key))
 
     def _on_range(self, key: bytes, code: int, text: str, message: bytes) -> None:
-        _expect("the status of a Range", (code, text), (0, ""))
+        expect("the status of a Range", (code, text), (0, ""))
         found = {pair.key: pair.value for pair in pb.RangeResponse.FromString(message).kvs}
-        _expect("the result of a Range", found, {key: self._values[key]})
+        expect("the result of a Range", found, {key: self._values[key]})
         self._in_flight -= 1
 
     def _finish_deferred_work(self) -> None:
@@ -176,10 +177,8 @@ class _Clients:
         directory = self._driver.directory
         shipped_bytes = _bytes_in(directory / _BACKUPS)
         self._driver.step(_DEFERRED_S)
-        with closing(sqlite3.connect(directory / DATA / "twistedkv.db")) as database:
-            for table in ("revisions", "key_revisions"):
-                (rows,) = database.execute(f"SELECT count(*) FROM {table}").fetchone()
-                _expect(f"the number of rows in {table}", rows, len(self._revisions))
+        for table in ("revisions", "key_revisions"):
+            expect(f"the number of rows in {table}", count_rows(directory, table), len(self._revisions))
         if self._has_backups and _bytes_in(directory / _BACKUPS) < shipped_bytes + KEYS * VALUE_BYTES:
             raise CountError("the member has not shipped the changes to the backups")
 
@@ -202,17 +201,25 @@ class _Watcher:
         response = pb.WatchResponse.FromString(message)
         self.is_created |= response.created
         for event in response.events:
-            _expect("the value in an event", event.kv.value, self._values[event.kv.key])
+            expect("the value in an event", event.kv.value, self._values[event.kv.key])
             self.events += 1
 
     def _on_end(self, code: int, text: str) -> None:
         raise CountError(f"a watch has ended with status {code}: {text}")
 
 
+def count_rows(directory: Path, table: str) -> int:
+    """The number of rows in a table of the member in this directory."""
+    with closing(sqlite3.connect(directory / DATA / "twistedkv.db")) as database:
+        (rows,) = database.execute(f"SELECT count(*) FROM {table}").fetchone()
+    return int(rows)
+
+
 def _bytes_in(directory: Path) -> int:
     return sum(path.stat().st_size for path in directory.rglob("*") if path.is_file())
 
 
-def _expect(what: str, found: object, expected: object) -> None:
+def expect(what: str, found: object, expected: object) -> None:
+    """Raise :class:`CountError` unless the two values are equal."""
     if found != expected:
         raise CountError(f"{what} should be {expected!r}, not {found!r}")

@@ -35,8 +35,7 @@ _OPTIONS = {
     "listen-peer-urls": "https://127.0.0.1:0",
     "initial-advertise-peer-urls": "https://127.0.0.1:2380",  # nobody connects to it; the member's ID depends on it
 }
-_START_STEP_S = 0.1
-_START_STEPS = 600
+_PEER_LOG = "twistedkv.protocols.peer"
 
 
 class SteppedMember:
@@ -57,20 +56,25 @@ class SteppedMember:
         config = load_config({**_OPTIONS, **options}, {})
         self._service = MemberService(config, self._reactor, platform=_OneThread(self._reactor))
 
-    def start(self, advance: Callable[[float], None]) -> None:
-        """Run the member until it serves clients; ``advance`` lets time pass. Warnings go to standard error."""
-        warnings = FilteringLogObserver(textFileLogObserver(sys.stderr), [LogLevelFilterPredicate(LogLevel.warn)])
+    def fileno(self) -> int:
+        """A descriptor that is readable while one of the member's sockets needs to be served."""
+        return int(self._reactor._poller.fileno())
+
+    def start(self, wait: Callable[[], None]) -> None:
+        """Run the member until it serves clients, and call ``wait`` while it is idle. Warnings go to standard error."""
+        levels = LogLevelFilterPredicate(LogLevel.warn)
+        levels.setLogLevelForNamespace(_PEER_LOG, LogLevel.error)  # The other members may not listen yet.
+        warnings = FilteringLogObserver(textFileLogObserver(sys.stderr), [levels])
         globalLogBeginner.beginLoggingTo([warnings], redirectStandardIO=False)
         ready: list[None] = []
         with GarbagePolicy(self._reactor).while_loading():
             self._service.startService()
             self._service.when_ready().addCallback(ready.append)
-            for _ in range(_START_STEPS):
+            self.run_until_idle()
+            while not ready:
+                wait()
                 self.run_until_idle()
-                if ready:
-                    return
-                advance(_START_STEP_S)
-        raise CountError("the member has not started")
+        levels.clearLogLevels()
 
     def run_until_idle(self) -> None:
         """Serve the sockets, and make all calls that are due."""

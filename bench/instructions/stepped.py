@@ -1,6 +1,10 @@
-"""The process that is counted: ``python -m bench.instructions.stepped SETUP``, with a :class:`Setup` as JSON.
+"""The process that is counted: ``python -m bench.instructions.stepped SETUP EPOLL``.
 
-It reads one command from each line of its standard input, and answers each with a line:
+``SETUP`` is a :class:`Setup` as JSON. ``EPOLL`` is the descriptor of an inherited epoll instance, which is readable
+while the member has input.
+
+The process writes a line when it is first idle. Then it reads one command from each line of its standard input, and
+answers each with a line. Until the member serves clients, each line is ``starting``, and the only command is ``step``.
 
 - ``step SECONDS`` advances all clocks, and runs the member until it has nothing left to do.
 - ``mark`` writes what was counted so far to a file, and answers with the file's name.
@@ -11,6 +15,7 @@ from __future__ import annotations
 import json
 import operator
 import os
+import select
 import sys
 import time
 from collections import Counter
@@ -22,6 +27,7 @@ from types import FrameType
 from typing import Any
 
 MARK_PREFIX = "mark."  # The name of each file is this prefix and a number.
+STARTING = "starting"
 _DAY_S = 24 * 3600
 
 
@@ -96,7 +102,14 @@ def main() -> None:
     from bench.instructions.member import SteppedMember  # only now, so that it gets the stopped clocks
 
     member = SteppedMember(setup.options, setup.doubles_checksums)
-    member.start(clock.advance)
+    inputs = select.epoll.fromfd(int(sys.argv[2]))
+    inputs.register(member, select.EPOLLIN)
+
+    def wait_for_step() -> None:
+        print(STARTING, flush=True)
+        clock.advance(float(input().removeprefix("step ")))
+
+    member.start(wait_for_step)
     mark = Bytecodes().mark if setup.counts_bytecodes else mark_instructions
     print("ready", flush=True)
     for line in sys.stdin:
