@@ -224,7 +224,7 @@ bench: bench-headline bench-fleet ## Compare a member with etcd, also under Kube
 	$(PY) -m bench.instructions --features
 	-$(PY) -m bench.large --size=1 --rows=million-compaction,million-stopped --results=build/million.jsonl
 
-instructions: .venv/.dev ## Fail if a Put, a Range or a watch event needs 3 % more instructions than recorded. Needs valgrind.
+instructions: .venv/.dev ## Fail if a Put, a Range, a watch event or a Put in a cluster needs 3 % more instructions than recorded. Needs valgrind.
 	$(PY) -m bench.instructions
 
 bench-worst-cases: .venv/.dev ## Fail if an unusual input, a snapshot or a defragmentation blocks a member for too long.

@@ -2,7 +2,7 @@
 
 A real member runs under valgrind, with TLS, its WAL and SQLite. The clients run in another process and take turns with
 the member, whose clock they set. So the member does the same in every run, however busy the machine is. The kernel's
-instructions are not counted.
+instructions are not counted. A Put is also counted on each member of a cluster; see :mod:`bench.instructions.cluster`.
 
 Counts of the same code differ by up to about half a percent. Python caches attributes by the addresses of their names,
 so which of them collide in that cache depends on all that was allocated before, down to the path of the checkout.

@@ -89,7 +89,9 @@ def compare(counted: Mapping[str, int], expected: Mapping[str, int]) -> int:
 
 
 def _count_all(counts_bytecodes: bool = False) -> dict[str, Cost]:
-    return count_single(counts_bytecodes) | count_cluster(counts_bytecodes)
+    with ThreadPoolExecutor(max_workers=1) as beside:
+        cluster = beside.submit(count_cluster, counts_bytecodes)
+        return count_single(counts_bytecodes) | cluster.result()
 
 
 def _reference(environment: dict[str, str]) -> dict[str, int]:

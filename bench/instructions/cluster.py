@@ -30,10 +30,10 @@ OTHER_FOLLOWER = "Put in a cluster, other follower"
 
 _NAMES = ("a", "b", "c")
 _HOST = "127.0.0.1"
-_PUT_S = 0.001  # The time from one Put to the next.
-_PUTS = 1_000  # They take one second, in which each member writes to its database once.
+_PUT_S = 0.002  # The time from one Put to the next.
+_PUTS = 500  # They take one second, in which each member writes to its database once.
 # After these Puts, every key exists, each database was written once, and the leader knows which follower has clients.
-_WARM_UP = 1_500
+_WARM_UP = 600
 
 
 def count_cluster(counts_bytecodes: bool = False) -> dict[str, Cost]:

@@ -1,4 +1,4 @@
-"""Starts the process that is counted, connects clients to it, and lets the two sides take turns."""
+"""Starts the processes that are counted, connects clients to them, and lets all sides take turns."""
 
 from __future__ import annotations
 
@@ -34,16 +34,19 @@ class Driver:
 
     Args:
         directory: for the member's files.
+
+    Attributes:
+        is_started: whether the member serves clients.
     """
 
     def __init__(self, directory: Path, setup: Setup) -> None:
         self.directory = directory
+        self.is_started = False
         self._setup = setup
         self._links: dict[ssl.SSLSocket, GrpcClientConnection] = {}
         self._opened = ExitStack()
         self._inputs = select.epoll()
         self._passed_s = 0.0  # The time that has passed since the member last ran.
-        self._is_started = False
 
     def __enter__(self) -> Driver:
         inputs = self._inputs.fileno()
@@ -67,6 +70,10 @@ class Driver:
 
     def __exit__(self, *_: object) -> None:
         self._opened.close()
+
+    def wait_for_process(self) -> None:
+        """Wait until the new process accepts commands. Several processes can load their code at the same time."""
+        self.is_started = self._answer() != STARTING
 
     @property
     def has_input(self) -> bool:
@@ -108,7 +115,7 @@ class Driver:
             output = connection.take_output()
             if output:
                 link.sendall(output)
-        self._is_started = self._ask(f"step {self._passed_s + seconds}") != STARTING
+        self.is_started = self._ask(f"step {self._passed_s + seconds}") != STARTING
         self._passed_s = 0.0
         readable, _, _ = select.select(self._links, [], [], 0)
         for link in readable:
@@ -151,9 +158,9 @@ class Driver:
 def start(members: Sequence[Driver]) -> None:
     """Let time pass until all members of a cluster serve clients."""
     for member in members:
-        member._is_started = member._answer() != STARTING
+        member.wait_for_process()
     for _ in range(_START_STEPS):
-        if all(member._is_started for member in members):
+        if all(member.is_started for member in members):
             return
         for member in members:
             member.step(_START_STEP_S)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from bench.instructions.cluster import CLIENTS_FOLLOWER, LEADER, OTHER_FOLLOWER, count_cluster
 from bench.instructions.loads import PUT, RANGE, WATCH_EVENT
 from bench.instructions.record import FILE, NoReferenceError, Record, reference
 from tests import ROOT
@@ -93,7 +94,7 @@ class SlowdownTests(_CheckoutCase):
         path.write_text(ast.unparse(tree))
 
     def test_each_slowdown_is_noticed(self) -> None:
-        """Each operation gets about 5 % slower after figures were recorded on another machine, where all was slower."""
+        """Operations get 5 % slower or more after figures were recorded on another machine, where all was slower."""
         for package in ("twistedkv", "bench"):
             shutil.copytree(ROOT / package, self.checkout / package, ignore=shutil.ignore_patterns("*.so", "*.pyc"))
         figures = Record.read(ROOT).instructions
@@ -102,10 +103,27 @@ class SlowdownTests(_CheckoutCase):
         self.slow_down("api/services/kv.py", "put", 0.05 * figures[PUT])
         self.slow_down("api/services/kv.py", "range", 0.05 * figures[RANGE])
         self.slow_down("server/watch/outbox.py", "send_events", 0.05 * figures[WATCH_EVENT])
+        self.slow_down("raft/leading/leader.py", "maybe_send_append", 0.05 * figures[LEADER])
         self.commit()
 
         command = [sys.executable, "-m", "bench.instructions"]
         done = subprocess.run(command, cwd=self.checkout, capture_output=True, text=True, check=False)
         self.assertEqual(done.returncode, 1, done.stdout + done.stderr)
-        for title in (PUT, RANGE, WATCH_EVENT):
+        for title in (PUT, RANGE, WATCH_EVENT, LEADER):
             self.assertRegex(done.stdout, rf"(?m)^{title} .* SLOWER$", done.stdout + done.stderr)
+        self.assertRegex(done.stdout, rf"(?m)^{OTHER_FOLLOWER} .* ok$", done.stdout + done.stderr)
+
+
+class ClusterTests(SynchronousTestCase):
+    def test_each_figure_belongs_to_its_role(self) -> None:
+        """Only one follower serves the client, and only the leader leads. Bytecodes are counted without valgrind."""
+        costs = count_cluster(counts_bytecodes=True)
+        for package, role in (("twistedkv.api.", CLIENTS_FOLLOWER), ("twistedkv.raft.leading.", LEADER)):
+            found = [
+                title
+                for title, cost in costs.items()
+                if any(
+                    name.startswith(package) and count >= cost.operations for name, count in cost.by_function.items()
+                )
+            ]
+            self.assertEqual(found, [role], package)
