@@ -23,6 +23,7 @@ from twistedkv.app.data.urls import recorded_storage
 from twistedkv.app.process.busypoll import BusyPoller
 from twistedkv.app.process.garbage import GarbagePolicy
 from twistedkv.app.process.imports import import_for_member
+from twistedkv.app.process.logcontexts import skip_log_contexts
 from twistedkv.app.process.logging import ProcessLog
 from twistedkv.app.process.reservations import reduce_reservations
 from twistedkv.app.process.startup import (
@@ -186,6 +187,7 @@ def make_service(config: Config, reactor: object, log: ProcessLog | None = None,
         daemon: the process is about to become a daemon.
     """
     use_monotonic_time(reactor)
+    skip_log_contexts(reactor)
     if config.memory.hard.is_limited:
         reduce_reservations()
     if sys.platform == "linux":  # Elsewhere, Twisted may use select(), which fails beyond 1,024 descriptors.
