@@ -6,7 +6,16 @@ from collections.abc import Sequence
 
 from twistedkv.raft.confchange import Configuration
 from twistedkv.raft.log import count_within
-from twistedkv.raft.messages import Entry, Message, MessageType, ProposalDropped, ReadState, Snapshot
+from twistedkv.raft.messages import (
+    APPEND,
+    APPEND_RESPONSE,
+    Entry,
+    Message,
+    MessageType,
+    ProposalDropped,
+    ReadState,
+    Snapshot,
+)
 from twistedkv.raft.state import NO_MEMBER, RaftState, StuckReason
 
 
@@ -46,7 +55,7 @@ class Follower:
 
     def step(self, message: Message) -> None:
         """Process a message of this term. If it is one that only leaders send, its sender is the leader."""
-        if message.type is MessageType.APPEND:
+        if message.type is APPEND:
             self._append(message)
             return
         state = self._state
@@ -56,7 +65,7 @@ class Follower:
                 self.send_status(message.context)
             case MessageType.SNAPSHOT:
                 index = state.log.last_index if self._restore(message.snapshot) else state.log.committed
-                state.send(Message(MessageType.APPEND_RESPONSE, message.sender, index=index))
+                state.send(Message(APPEND_RESPONSE, message.sender, index=index))
             case MessageType.PROPOSE:
                 if state.leader != NO_MEMBER:
                     # Forward the entries under this node's ID, because the original sender may be the leader by now.
@@ -90,7 +99,7 @@ class Follower:
             # leader resend it at once.
             return
         log = state.log
-        response = Message(MessageType.APPEND_RESPONSE, message.sender, index=message.index)
+        response = Message(APPEND_RESPONSE, message.sender, index=message.index)
         if message.index < log.committed:
             response.index = log.committed  # Committed entries are the same everywhere (Raft §5.4).
         elif log.maybe_append(message.index, message.log_term, message.entries):

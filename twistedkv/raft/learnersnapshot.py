@@ -31,12 +31,12 @@ def _message(context: bytes, to: int, index: int = 0, log_term: int = 0) -> Mess
 
 def is_request(message: Message) -> bool:
     """Whether ``message`` is a voter's request for a learner's state."""
-    return message.type is MessageType.PRE_VOTE_RESPONSE and message.context == REQUEST
+    return message.context == REQUEST and message.type is MessageType.PRE_VOTE_RESPONSE
 
 
 def is_state(message: Message) -> bool:
     """Whether ``message`` is a learner's snapshot. If Raft got it, it would mistake the learner for its leader."""
-    return message.type is MessageType.SNAPSHOT and message.context == STATE
+    return message.context == STATE and message.type is MessageType.SNAPSHOT
 
 
 def answer(node: RaftState, request: Message) -> Message | None:

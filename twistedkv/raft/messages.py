@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum, IntEnum
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 
 class EntryType(IntEnum):
@@ -82,6 +82,10 @@ class MessageType(IntEnum):
     VOTER_REPORT = 1003  # Like the messages for leases, this one is only ours, and is not for the node.
 
 
+# The types that every message is compared with. On Python 3.11, reading one from its enum costs more than a call.
+APPEND: Final = MessageType.APPEND
+APPEND_RESPONSE: Final = MessageType.APPEND_RESPONSE
+SNAPSHOT: Final = MessageType.SNAPSHOT
 # Requests forwarded to the leader, which are valid in any term (etcd raft.go, send).
 FORWARDED = frozenset({MessageType.PROPOSE, MessageType.READ_INDEX})
 PROPOSALS = frozenset({MessageType.PROPOSE, MessageType.BOUND_PROPOSE})

@@ -505,7 +505,7 @@ class RaftNode(RaftState):
                 return  # Raft §5.2: there is only one leader per term, so the sender does not lead
             self.leader = message.sender
         self._election_elapsed = 0
-        if message.type is MessageType.SNAPSHOT and self._taken is not None:
+        if self._taken is not None and message.type is MessageType.SNAPSHOT:
             self._delayed_snapshot = message  # The driver may still be applying older membership changes.
         else:
             self._as_follower.step(message)

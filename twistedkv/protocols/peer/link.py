@@ -20,7 +20,7 @@ from twistedkv.protocols.peer.client import ConnectionPool, PersistentConnection
 from twistedkv.protocols.peer.context import PeerContext
 from twistedkv.protocols.peer.identity import PROBING_PATH, get_request
 from twistedkv.protocols.peer.interfaces import PeerReply, PeerVersion
-from twistedkv.protocols.peer.msgappv2 import AppendEncoder, MessageEncoder, StreamKind
+from twistedkv.protocols.peer.msgappv2 import APPENDS, MESSAGES, AppendEncoder, MessageEncoder, StreamKind
 from twistedkv.protocols.peer.pipeline import Pipeline, SnapshotConnection
 from twistedkv.protocols.peer.streams import StreamReader, StreamWriter, entry_bytes
 from twistedkv.protocols.sockets.reasons import connection_reason
@@ -91,8 +91,8 @@ class PeerLink:
 
     def send(self, messages: list[Message]) -> None:
         """Send messages on the streams that are open; without any, post them."""
-        append_writer = self._writers.get(StreamKind.APPENDS)
-        writer = self._writers.get(StreamKind.MESSAGES)
+        append_writer = self._writers.get(APPENDS)
+        writer = self._writers.get(MESSAGES)
         bulk: list[Message] = []
         others: list[Message] = []
         for message in messages:
@@ -139,7 +139,7 @@ class PeerLink:
         if former is not None:
             former.close()
         observer, entry_encoder = self._context.observer, self._context.entry_encoder
-        is_appends = kind is StreamKind.APPENDS
+        is_appends = kind is APPENDS
         if is_appends:
             self._bulk_types = {MessageType.APPEND, *(PROPOSALS if version.has_separate_proposals else ())}
         sent = partial(self._written, kind)
@@ -169,7 +169,7 @@ class PeerLink:
             probe.addErrback(lambda failure: _log.failure("error while probing a peer", failure))
 
     def _written(self, kind: StreamKind, size: int, appends: int, seconds: float) -> None:
-        if appends and kind is StreamKind.APPENDS:
+        if appends and kind is APPENDS:
             self._context.observer.appends_written(self._member_id, size, appends, seconds)
         else:
             self._context.observer.sent_bytes(self._member_id, size)

@@ -23,7 +23,7 @@ from enum import StrEnum
 from typing import Final
 
 from twistedkv.protocols.http1.bodies import InvalidDataError
-from twistedkv.raft.messages import PROPOSALS, Entry, Message, MessageType
+from twistedkv.raft.messages import APPEND, PROPOSALS, Entry, Message, MessageType
 from twistedkv.raft.wire import (
     DecodeError,
     EntryEncoder,
@@ -49,6 +49,9 @@ class StreamKind(StrEnum):
 
     APPENDS = "msgapp"
     MESSAGES = "message"
+
+
+APPENDS, MESSAGES = StreamKind
 
 
 class _Pieces:
@@ -147,7 +150,7 @@ class AppendEncoder:
             ValueError: the message is neither an append nor a proposal.
         """
         entries = message.entries
-        if message.type is not MessageType.APPEND:
+        if message.type is not APPEND:
             if message.type not in PROPOSALS:
                 raise ValueError(f"{message.type.name} on the append stream")
         elif message.index == self._index and message.log_term == self._term == message.term:
@@ -224,7 +227,7 @@ class AppendDecoder:
         message = _read_message(data[position + _COUNT_BYTES : position + needed])
         if message is not None and message.type in PROPOSALS:
             return needed, message
-        if message is None or message.type is not MessageType.APPEND:
+        if message is None or message.type is not APPEND:
             raise InvalidDataError("unexpected message type on the append stream")
         self._term = message.term
         self._index = message.entries[-1].index if message.entries else message.index
@@ -254,7 +257,7 @@ class AppendDecoder:
         term, index = self._term, self._index
         self._index += len(entries)
         self._entries = None
-        message = Message(MessageType.APPEND, self._local, self._remote, term, term, index, entries or (), commit)
+        message = Message(APPEND, self._local, self._remote, term, term, index, entries or (), commit)
         return position + 8 - start, message
 
 
@@ -273,4 +276,4 @@ def _read_message(data: bytes) -> Message | None:
 
 
 def _says_alive(message: Message) -> bool:
-    return message.type is MessageType.HEARTBEAT and message.sender == message.to == 0
+    return message.sender == message.to == 0 and message.type is MessageType.HEARTBEAT
