@@ -6,16 +6,7 @@ from collections.abc import Sequence
 
 from twistedkv.raft.confchange import Configuration
 from twistedkv.raft.log import count_within
-from twistedkv.raft.messages import (
-    APPEND,
-    APPEND_RESPONSE,
-    Entry,
-    Message,
-    MessageType,
-    ProposalDropped,
-    ReadState,
-    Snapshot,
-)
+from twistedkv.raft.messages import APPEND, Entry, Message, MessageType, ProposalDropped, ReadState, Snapshot
 from twistedkv.raft.state import NO_MEMBER, RaftState, StuckReason
 
 
@@ -65,7 +56,7 @@ class Follower:
                 self.send_status(message.context)
             case MessageType.SNAPSHOT:
                 index = state.log.last_index if self._restore(message.snapshot) else state.log.committed
-                state.send(Message(APPEND_RESPONSE, message.sender, index=index))
+                state.send(Message(MessageType.APPEND_RESPONSE, message.sender, index=index))
             case MessageType.PROPOSE:
                 if state.leader != NO_MEMBER:
                     # Forward the entries under this node's ID, because the original sender may be the leader by now.
@@ -99,20 +90,21 @@ class Follower:
             # leader resend it at once.
             return
         log = state.log
-        response = Message(APPEND_RESPONSE, message.sender, index=message.index)
-        if message.index < log.committed:
-            response.index = log.committed  # Committed entries are the same everywhere (Raft §5.4).
+        committed = log.committed
+        if message.index < committed:
+            index = committed  # Committed entries are the same everywhere (Raft §5.4).
         elif log.maybe_append(message.index, message.log_term, message.entries):
-            committed = log.committed
-            response.index = message.index + len(message.entries)
+            index = message.index + len(message.entries)
             # Commit only entries that are known to equal the leader's (Raft §5.3).
-            log.commit_to(min(message.commit, response.index))
+            log.commit_to(min(message.commit, index))
             if log.committed > committed and not (message.entries or state.config.answers_commits):
                 return
         else:
-            response.reject = True
-            response.reject_hint, response.log_term = log.conflict_hint(message.index, message.log_term)
-        state.send(response)
+            rejection = Message(MessageType.APPEND_RESPONSE, message.sender, index=message.index, reject=True)
+            rejection.reject_hint, rejection.log_term = log.conflict_hint(message.index, message.log_term)
+            state.send(rejection)
+            return
+        state.send(Message(MessageType.APPEND_RESPONSE, message.sender, index=index))
 
     def _restore(self, snapshot: Snapshot | None) -> bool:
         """Replace the log with a snapshot. Returns False if this node does not need it."""

@@ -21,7 +21,7 @@ ENTRY_MEMORY_BYTES = 200  # The approximate size of an entry in memory, without 
 
 def payload_bytes(entries: Sequence[Entry]) -> int:
     """Total size of the data in ``entries``."""
-    return sum([len(entry.data) for entry in entries])
+    return len(entries[0].data) if len(entries) == 1 else sum([len(entry.data) for entry in entries])
 
 
 def count_within(entries: Sequence[Entry], limit_bytes: int) -> int:
@@ -95,7 +95,7 @@ class RaftLog:
         if first <= self.compacted or last > self.last_index:
             raise ValueError(f"entries {first} to {last}, but the log has {self.compacted + 1} to {self.last_index}")
         entries = self._entries[first - self.compacted - 1 : last - self.compacted]
-        if limit_bytes == NO_LIMIT:
+        if limit_bytes == NO_LIMIT or first == last:
             return entries
         count = count_within(entries, limit_bytes)
         return entries if count == len(entries) else entries[:count]
@@ -141,12 +141,13 @@ class RaftLog:
             if entry.index > self.last_index or self.term(entry.index) != entry.term:
                 if entry.index <= self.committed:
                     raise InvariantError(f"entry {entry.index} of term {entry.term} would replace a committed entry")
-                kept = entry.index - self.compacted - 1
-                del self._entries[kept:]
-                del self._totals[kept + 1 :]
-                self.last_index = entry.index - 1
+                if entry.index <= self.last_index:
+                    kept = entry.index - self.compacted - 1
+                    del self._entries[kept:]
+                    del self._totals[kept + 1 :]
+                    self.last_index = entry.index - 1
+                    self.stable = min(self.stable, self.last_index)
                 self.append(entries[position:])
-                self.stable = min(self.stable, entry.index - 1)
                 break
         return True
 

@@ -446,8 +446,10 @@ class RaftNode(RaftState):
         if kind in _VOTES:
             self._on_vote_request(message)
         elif self._as_leader is not None:
-            with suppress(ProposalDropped):  # The proposer is a peer, which has a timeout.
+            try:  # noqa: SIM105 - suppress() would take three calls for every message
                 self._as_leader.step(message)
+            except ProposalDropped:
+                pass  # The proposer is a peer, which has a timeout.
         elif kind in _FROM_LEADER:
             self._on_leader_message(message)
         elif self._as_candidate is not None:
