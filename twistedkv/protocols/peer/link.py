@@ -39,12 +39,13 @@ class PeerLink:
     def __init__(self, context: PeerContext, member_id: int, urls: tuple[MemberURL, ...]) -> None:
         self.urls = urls
         self.active_since_s: float | None = None
+        # The peer's version. It is None while no stream is open, because the peer may be upgraded meanwhile.
+        self.version: PeerVersion | None = None
         self._context = context
         self._member_id = member_id
         self._picker = picker = UrlPicker(urls)
         self._writers: dict[StreamKind, StreamWriter] = {}
         self._bulk_types: set[MessageType] = set()  # The types that the reader of the append stream accepts.
-        self._version: PeerVersion | None = None
         self._readers = tuple(
             StreamReader(context, member_id, kind, picker, self._streams_changed, self._refused) for kind in StreamKind
         )
@@ -54,11 +55,6 @@ class PeerLink:
         # Sharing the picker makes requests prefer the URL at which the peer has answered.
         self._pool = ConnectionPool(context.dialer, picker)
         self._probe_s = context.reactor.seconds() + PROBE_INTERVAL_S  # The time of the next probe.
-
-    @property
-    def version(self) -> PeerVersion | None:
-        """The peer's version; ``None`` while no stream is open, because the peer may be upgraded meanwhile."""
-        return self._version if self._has_streams else None
 
     @property
     def _has_streams(self) -> bool:
@@ -81,6 +77,7 @@ class PeerLink:
         for writer in self._writers.values():
             writer.close()
         self._writers.clear()
+        self.version = None
         self._pipeline.stop()
         self._prober.close()
         self._pool.close()
@@ -134,7 +131,7 @@ class PeerLink:
 
     def attach(self, version: PeerVersion, kind: StreamKind, transport: Any) -> None:
         """Send messages over ``transport``. Closes an earlier stream of the same kind, which the peer has given up."""
-        self._version = version
+        self.version = version
         former = self._writers.pop(kind, None)
         if former is not None:
             former.close()
@@ -183,6 +180,7 @@ class PeerLink:
 
     def _lost(self, kind: StreamKind) -> None:
         self._writers.pop(kind, None)
+        self._forget_old_version()
         _log.info("lost the {kind} stream to {member:x}", kind=kind.value, member=self._member_id)
         self._context.receiver.unreachable(self._member_id)  # Messages in transit may be lost.
 
@@ -210,10 +208,15 @@ class PeerLink:
     def _streams_changed(self) -> None:
         versions = [reader.version for reader in self._readers if reader.active]
         if versions:
-            self._version = max(versions)
+            self.version = max(versions)
             self._mark_active()
         else:
             self.active_since_s = None
+            self._forget_old_version()
+
+    def _forget_old_version(self) -> None:
+        if not self._has_streams:
+            self.version = None
 
     def _mark_active(self) -> None:
         if self.active_since_s is None:
