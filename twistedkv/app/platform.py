@@ -72,9 +72,7 @@ class Platform:
 
     # --- clocks --------------------------------------------------------------------------------------
 
-    def monotonic_s(self) -> float:
-        """A clock for durations, which nobody can set."""
-        return monotonic()
+    monotonic_s = staticmethod(monotonic)  # A clock for durations, which nobody can set.
 
     def wall_s(self) -> float:
         """The time of day in seconds since 1970. It can be wrong by years, and can jump in both directions."""

@@ -11,7 +11,6 @@ Source: etcd ``server/etcdserver/api/rafthttp/{transport,peer}.go``.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
@@ -186,9 +185,9 @@ class Peers:
         Never blocks. Dropped messages are reported by :meth:`PeerReceiver.unreachable` before this method returns.
         Messages to unknown members are dropped silently.
         """
-        by_peer: defaultdict[int, list[Message]] = defaultdict(list)
+        by_peer: dict[int, list[Message]] = {}
         for message in messages:
-            by_peer[message.to].append(message)
+            by_peer.setdefault(message.to, []).append(message)
         for member_id, batch in by_peer.items():
             link = self.links.get(member_id)
             if link is not None:

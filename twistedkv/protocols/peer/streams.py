@@ -176,7 +176,7 @@ class StreamWriter:
                 frames.append(encode(message))
                 size += len(frames[-1])
             self._wrote = True
-            self.transport.write(b"%x\r\n%b\r\n" % (size, frames[0] if len(frames) == 1 else b"".join(frames)))
+            self.transport.write(b"%x\r\n%b\r\n" % (size, b"".join(frames)))
             self.sent(size, appends, clock_s() - began_s)
         self.waiting_bytes = sum(map(entry_bytes, waiting)) if waiting else 0
 
