@@ -226,9 +226,9 @@ class MemberEvents:
         index = applier.store.index
         if index.resident_bytes > index.limit_bytes:
             index.evict()
-        if complete:
+        if complete and not reads.is_alone and len(node.configuration.voters) <= 1:
             self._campaign_if_sole_voter()
-            if not reads.is_alone and self._is_leader and self._is_sole_voter and applier.applied_term == node.term:
+            if self._is_leader and self._is_sole_voter and applier.applied_term == node.term:
                 reads.set_alone(True, self._is_current if node.configuration.learners else None)
         applied = applier.applied_index
         node.report_applied(applied)

@@ -105,7 +105,8 @@ class RaftDriver:
         if self._ownership is not None and not self._ownership.is_certain:
             return  # The next confirmation or tick continues the loop.
         try:
-            if not self.node.has_clients:
+            # Only a leader needs to hear of this member's clients.
+            if not self.node.has_clients and self.node.leader != self.node.config.id:
                 self.clients.check()
             with self.write_batch:
                 if self._busy:
@@ -117,7 +118,7 @@ class RaftDriver:
 
     def _run(self) -> None:
         node = self.node
-        while not self._busy and not self.lifecycle.stopped:
+        while not (self.writer.busy or self.installer.busy or self.lifecycle.stopped):
             if self.reads.waiting:
                 self._continue_reads()
             if self._forwarded.held:
@@ -221,7 +222,8 @@ class RaftDriver:
         if ready.responses:
             self.replication.send(ready.responses)
         committed = ready.committed
-        self._note_members(committed)
+        if committed:
+            self._note_members(committed)
         self.node.advance(ready)
         if self._incoming.waiting:
             taken = self.node.log.snapshot

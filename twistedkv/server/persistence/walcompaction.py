@@ -88,7 +88,7 @@ class WALCompactor:
     @property
     def untruncated_bytes(self) -> int:
         """How much was written to the WAL since the snapshot at which it was last truncated."""
-        return self.writer.bytes_written - self._truncated_bytes
+        return self.writer.wal.bytes_written - self._truncated_bytes
 
     @property
     def behind(self) -> bool:
@@ -130,7 +130,7 @@ class WALCompactor:
             self.trim(applied)
         if self._snapshotting:
             return
-        written_bytes = self.writer.bytes_written
+        written_bytes = self.writer.wal.bytes_written
         if (
             applied - self._snapshot_index >= self.snapshot_count
             or written_bytes - self._snapshot_bytes > self._wal_bytes
