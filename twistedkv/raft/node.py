@@ -358,9 +358,9 @@ class RaftNode(RaftState):
     def take_unsynced(self) -> tuple[Sequence[Message], Sequence[ReadState]]:
         """Return new messages to send and reads to serve that need not wait for the disk.
 
-        For drivers with a slow disk: call it any number of times between :meth:`ready` and :meth:`advance`, so that
-        heartbeats and reads are not delayed. A read is safe because its index is durable on a quorum, with or without
-        this member; as always, serve it when its index is applied.
+        Call it at any time. Between :meth:`ready` and :meth:`advance`, it keeps a slow disk from delaying heartbeats
+        and reads. A read is safe because its index is durable on a quorum, with or without this member; as always,
+        serve it when its index is applied.
         """
         if self._as_leader is not None:
             self._as_leader.serve_reads()

@@ -126,6 +126,10 @@ class RaftDriver:
             if self.proposals.has_pending:
                 # This comes before ready(), so that one message has both the entries and the commit index.
                 self.proposals.propose_pending()
+                if node.leader != node.config.id:  # A follower only forwards them, which needs no batch.
+                    messages, read_states = node.take_unsynced()
+                    self.replication.send(messages)
+                    self._answer_reads(read_states)
             if not node.has_ready():
                 break
             ready = node.ready()
