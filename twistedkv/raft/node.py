@@ -358,9 +358,9 @@ class RaftNode(RaftState):
     def take_unsynced(self) -> tuple[Sequence[Message], Sequence[ReadState]]:
         """Return new messages to send and reads to serve that need not wait for the disk.
 
-        For drivers with a slow disk: call it any number of times between :meth:`ready` and :meth:`advance`, so that
-        heartbeats and reads are not delayed. A read is safe because its index is durable on a quorum, with or without
-        this member; as always, serve it when its index is applied.
+        Call it at any time. Between :meth:`ready` and :meth:`advance`, it keeps a slow disk from delaying heartbeats
+        and reads. A read is safe because its index is durable on a quorum, with or without this member; as always,
+        serve it when its index is applied.
         """
         if self._as_leader is not None:
             self._as_leader.serve_reads()
@@ -446,8 +446,10 @@ class RaftNode(RaftState):
         if kind in _VOTES:
             self._on_vote_request(message)
         elif self._as_leader is not None:
-            with suppress(ProposalDropped):  # The proposer is a peer, which has a timeout.
+            try:  # noqa: SIM105 - suppress() would take three calls for every message
                 self._as_leader.step(message)
+            except ProposalDropped:
+                pass  # The proposer is a peer, which has a timeout.
         elif kind in _FROM_LEADER:
             self._on_leader_message(message)
         elif self._as_candidate is not None:
@@ -505,7 +507,7 @@ class RaftNode(RaftState):
                 return  # Raft §5.2: there is only one leader per term, so the sender does not lead
             self.leader = message.sender
         self._election_elapsed = 0
-        if message.type is MessageType.SNAPSHOT and self._taken is not None:
+        if self._taken is not None and message.type is MessageType.SNAPSHOT:
             self._delayed_snapshot = message  # The driver may still be applying older membership changes.
         else:
             self._as_follower.step(message)

@@ -20,7 +20,7 @@ from twistedkv.protocols.peer.client import ConnectionPool, PersistentConnection
 from twistedkv.protocols.peer.context import PeerContext
 from twistedkv.protocols.peer.identity import PROBING_PATH, get_request
 from twistedkv.protocols.peer.interfaces import PeerReply, PeerVersion
-from twistedkv.protocols.peer.msgappv2 import AppendEncoder, MessageEncoder, StreamKind
+from twistedkv.protocols.peer.msgappv2 import APPENDS, MESSAGES, AppendEncoder, MessageEncoder, StreamKind
 from twistedkv.protocols.peer.pipeline import Pipeline, SnapshotConnection
 from twistedkv.protocols.peer.streams import StreamReader, StreamWriter, entry_bytes
 from twistedkv.protocols.sockets.reasons import connection_reason
@@ -39,12 +39,13 @@ class PeerLink:
     def __init__(self, context: PeerContext, member_id: int, urls: tuple[MemberURL, ...]) -> None:
         self.urls = urls
         self.active_since_s: float | None = None
+        # The peer's version. It is None while no stream is open, because the peer may be upgraded meanwhile.
+        self.version: PeerVersion | None = None
         self._context = context
         self._member_id = member_id
         self._picker = picker = UrlPicker(urls)
         self._writers: dict[StreamKind, StreamWriter] = {}
         self._bulk_types: set[MessageType] = set()  # The types that the reader of the append stream accepts.
-        self._version: PeerVersion | None = None
         self._readers = tuple(
             StreamReader(context, member_id, kind, picker, self._streams_changed, self._refused) for kind in StreamKind
         )
@@ -54,11 +55,6 @@ class PeerLink:
         # Sharing the picker makes requests prefer the URL at which the peer has answered.
         self._pool = ConnectionPool(context.dialer, picker)
         self._probe_s = context.reactor.seconds() + PROBE_INTERVAL_S  # The time of the next probe.
-
-    @property
-    def version(self) -> PeerVersion | None:
-        """The peer's version; ``None`` while no stream is open, because the peer may be upgraded meanwhile."""
-        return self._version if self._has_streams else None
 
     @property
     def _has_streams(self) -> bool:
@@ -81,6 +77,7 @@ class PeerLink:
         for writer in self._writers.values():
             writer.close()
         self._writers.clear()
+        self.version = None
         self._pipeline.stop()
         self._prober.close()
         self._pool.close()
@@ -91,8 +88,8 @@ class PeerLink:
 
     def send(self, messages: list[Message]) -> None:
         """Send messages on the streams that are open; without any, post them."""
-        append_writer = self._writers.get(StreamKind.APPENDS)
-        writer = self._writers.get(StreamKind.MESSAGES)
+        append_writer = self._writers.get(APPENDS)
+        writer = self._writers.get(MESSAGES)
         bulk: list[Message] = []
         others: list[Message] = []
         for message in messages:
@@ -134,12 +131,12 @@ class PeerLink:
 
     def attach(self, version: PeerVersion, kind: StreamKind, transport: Any) -> None:
         """Send messages over ``transport``. Closes an earlier stream of the same kind, which the peer has given up."""
-        self._version = version
+        self.version = version
         former = self._writers.pop(kind, None)
         if former is not None:
             former.close()
         observer, entry_encoder = self._context.observer, self._context.entry_encoder
-        is_appends = kind is StreamKind.APPENDS
+        is_appends = kind is APPENDS
         if is_appends:
             self._bulk_types = {MessageType.APPEND, *(PROPOSALS if version.has_separate_proposals else ())}
         sent = partial(self._written, kind)
@@ -169,7 +166,7 @@ class PeerLink:
             probe.addErrback(lambda failure: _log.failure("error while probing a peer", failure))
 
     def _written(self, kind: StreamKind, size: int, appends: int, seconds: float) -> None:
-        if appends and kind is StreamKind.APPENDS:
+        if appends and kind is APPENDS:
             self._context.observer.appends_written(self._member_id, size, appends, seconds)
         else:
             self._context.observer.sent_bytes(self._member_id, size)
@@ -183,6 +180,7 @@ class PeerLink:
 
     def _lost(self, kind: StreamKind) -> None:
         self._writers.pop(kind, None)
+        self._forget_old_version()
         _log.info("lost the {kind} stream to {member:x}", kind=kind.value, member=self._member_id)
         self._context.receiver.unreachable(self._member_id)  # Messages in transit may be lost.
 
@@ -210,10 +208,15 @@ class PeerLink:
     def _streams_changed(self) -> None:
         versions = [reader.version for reader in self._readers if reader.active]
         if versions:
-            self._version = max(versions)
+            self.version = max(versions)
             self._mark_active()
         else:
             self.active_since_s = None
+            self._forget_old_version()
+
+    def _forget_old_version(self) -> None:
+        if not self._has_streams:
+            self.version = None
 
     def _mark_active(self) -> None:
         if self.active_since_s is None:
