@@ -23,6 +23,7 @@ from twisted.logger import (
 from bench.instructions import DATA, KEYS, SOCKET, CountError
 from twistedkv.app.platform import Platform
 from twistedkv.app.process.garbage import GarbagePolicy
+from twistedkv.app.process.logcontexts import skip_log_contexts
 from twistedkv.app.service import MemberService, use_monotonic_time
 from twistedkv.config.load import load_config
 from twistedkv.storage import checksums
@@ -53,6 +54,7 @@ class SteppedMember:
             _replace(writer, "with_checksums", _with_checksums_twice)
         self._reactor = EPollReactor()
         use_monotonic_time(self._reactor)
+        skip_log_contexts(self._reactor)
         config = load_config({**_OPTIONS, **options}, {})
         self._service = MemberService(config, self._reactor, platform=_OneThread(self._reactor))
 

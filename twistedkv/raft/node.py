@@ -359,8 +359,8 @@ class RaftNode(RaftState):
         """Return new messages to send and reads to serve that need not wait for the disk.
 
         Call it at any time. Between :meth:`ready` and :meth:`advance`, it keeps a slow disk from delaying heartbeats
-        and reads. A read is safe because its index is durable on a quorum, with or without this member; as always,
-        serve it when its index is applied.
+        and reads. A read index does not depend on the write in progress; as always, serve a read when its index is
+        applied.
         """
         if self._as_leader is not None:
             self._as_leader.serve_reads()
