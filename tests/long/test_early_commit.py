@@ -30,7 +30,8 @@ class EarlyCommitTests(SynchronousTestCase):
             raise SkipTest("only root can create network namespaces")
         rounds = run_in_new_network(_race)
         self.assertIn(True, [seen.pop("leader was behind") for seen in rounds], "the race has not occurred")
-        self.assertEqual(rounds, [{"read": 1, "keys": 2, "TTL": -1, "renewed TTL": 0}] * ROUNDS)
+        expected = {"listed": True, "read": 1, "keys": 2, "TTL": -1, "renewed TTL": 0}
+        self.assertEqual(rounds, [expected] * ROUNDS)
 
 
 class _UnequalCluster(Cluster):
@@ -63,6 +64,7 @@ def _ask_after_each_write(leader, follower, key):
 
     seen = {}
     lease, other = (ask(follower, pb.LeaseGrantRequest(TTL=600)).ID for _ in range(2))
+    seen["listed"] = other in {each.ID for each in ask(leader, pb.LeaseLeasesRequest()).leases}
     ask(follower, pb.PutRequest(key=key, lease=lease))
     seen["leader was behind"] = not ask(leader, pb.RangeRequest(key=key, serializable=True)).count
     seen["read"] = ask(leader, pb.RangeRequest(key=key)).count

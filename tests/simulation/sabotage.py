@@ -44,6 +44,7 @@ from twistedkv.server.core.readmemory import MemoryAccount
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.lease.primary import PrimaryLessor
+from twistedkv.server.lease.responder import LeaseResponder
 from twistedkv.server.membership.address import PeerAddress
 from twistedkv.server.snapshot import load
 from twistedkv.server.watch.hub import WatchHub
@@ -308,8 +309,12 @@ def _to_any_member(method: Callable[..., Any]) -> Callable[..., Any]:
     return replacement
 
 
-async def _apply_own_commits(primary: PrimaryLessor) -> None:
-    await primary._until_applied(primary._raft_log.durable_commit)
+_describe = LeaseResponder._describe
+
+
+def _describe_own_commits(responder: LeaseResponder, *arguments: Any) -> Any:
+    with MonkeyPatcher((responder.node, "early_commit", 0)):
+        return _describe(responder, *arguments)
 
 
 _send_append = Leader.maybe_send_append
@@ -355,7 +360,8 @@ LACKING: dict[str, partial[MonkeyPatcher]] = {
             (Leader, "serve_reads", _without_early_commits(Leader.serve_reads)),
             (Leader, "_on_read_request", _without_early_commits(_on_read_request)),
         ],
-        "early-commits-in-time-to-live": [(PrimaryLessor, "up_to_date", _apply_own_commits)],
+        "early-commits-in-time-to-live": [(LeaseResponder, "_describe", _describe_own_commits)],
+        "early-revocations-in-time-to-live": [(PrimaryLessor, "is_settled", PrimaryLessor.is_live)],
         "early-commits-in-renewals": [(PrimaryLessor, "_revocation_index", lambda *_: 0)],
         "leader-sync-before-early-commits": [(Leader, "maybe_send_append", _announce_unwritten)],
         "follower-sync-before-early-commits": [(RaftNode, "take_durable", _take_unwritten_as_follower)],

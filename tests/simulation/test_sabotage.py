@@ -84,7 +84,8 @@ class EarlyCommitTests(SeedsCase):
         self.assert_noticed("early-commits-in-reads", "stale read index|was there before the question")
 
     def test_time_to_live_at_the_commit_index(self) -> None:
-        self.assert_noticed("early-commits-in-time-to-live", "is shown (without|after) its acknowledged")
+        self.assert_noticed("early-commits-in-time-to-live", "is shown without its acknowledged key")
+        self.assert_noticed("early-revocations-in-time-to-live", "is shown after its acknowledged revocation")
 
     def test_renewal_of_a_revoked_lease(self) -> None:
         self.assert_noticed("early-commits-in-renewals", "is renewed after its acknowledged revocation")

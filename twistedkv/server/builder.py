@@ -406,7 +406,13 @@ def _build_requests(
         memory=config.memory,
     )
     reads = ReadIndexQueue(
-        reactor, timeout_s, ids.next, lifecycle, wal.writer.ownership, cluster.replication.leader_has_fast_reads
+        reactor,
+        timeout_s,
+        ids.next,
+        lifecycle,
+        wal.writer.ownership,
+        cluster.replication.leader_has_fast_reads,
+        lambda: node.leader == cluster.member_id and node.early_commit > node.commit,
     )
     proposer = Proposer(
         proposals=proposals,
@@ -417,9 +423,7 @@ def _build_requests(
         writer=wal.writer,
         lifecycle=lifecycle,
         reads=reads,
-        may_be_ahead=lambda: (
-            node.leader in node.quorum_partners and cluster.replication.takes_early_commits(node.leader)
-        ),
+        may_be_ahead=cluster.replication.may_be_ahead_of_leader,
     )
 
     def propose_revocation(request: InternalRaftRequest) -> Deferred[bytes]:

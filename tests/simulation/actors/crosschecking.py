@@ -88,7 +88,7 @@ class LeaseCrosschecker(_Roamer, Owner):
 
     async def _look_up_revoked(self, lease_id: int) -> None:
         is_excused = self._has_former_leader()
-        if (await self._time_to_live(lease_id)).TTL >= 0:
+        if (await self._time_to_live(lease_id, keys=self.random.random() < 0.5)).TTL >= 0:
             self._stale(f"lease {lease_id:x} is shown after its acknowledged revocation", is_excused)
 
     async def _renew_revoked(self, lease_id: int) -> None:
@@ -100,9 +100,9 @@ class LeaseCrosschecker(_Roamer, Owner):
             if checks.commit_at_renewal[lease_id] < checks.revocations[lease_id]:
                 self._stale(f"lease {lease_id:x} is renewed after its acknowledged revocation", is_excused)
 
-    async def _time_to_live(self, lease_id: int) -> Any:
+    async def _time_to_live(self, lease_id: int, keys: bool = True) -> Any:
         self._note_question("a lease")
-        return await self._ask(LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease_id, keys=True))
+        return await self._ask(LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease_id, keys=keys))
 
     def _has_former_leader(self) -> bool:
         """Whether a member still acts as the leader, although an entry of a later term was applied."""

@@ -84,6 +84,20 @@ class RaceTests(WiredCase):
         asking = self.a.member.leases.forward.time_to_live(LEASE, catch_up=False)
         self.failureResultOf(self.finished(asking), LeaseNotFoundError)
 
+    def test_the_ttl_of_another_lease_does_not_wait(self):
+        self.revoke()
+        asking = Deferred.fromCoroutine(self.a.member.leases.forward.time_to_live(OTHER_LEASE, catch_up=False))
+        self.run_for(0)
+        self.assertEqual(self.successResultOf(asking).grantedTTL, 60)
+
+    def test_local_calls_wait_only_at_a_leader_that_is_behind(self):
+        reads = self.a.member.requests.reads
+        self.successResultOf(Deferred.fromCoroutine(reads.catch_up_as_leader()))
+        self.at_follower(self.b.put(b"k"))
+        self.successResultOf(Deferred.fromCoroutine(self.c.member.requests.reads.catch_up_as_leader()))
+        self.successResultOf(self.finished(reads.catch_up_as_leader()))
+        self.assertIsNotNone(self.a.get(b"k"))
+
     def test_only_the_renewal_of_a_revoked_lease_waits(self):
         self.revoke()
         primary = self.a.member.leases.primary

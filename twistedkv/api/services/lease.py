@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred
 
 from twistedkv.api.access import Identify, when_permitted
 from twistedkv.api.services.keepalive import MAX_FORWARDED, MAX_UNANSWERED, KeepAliveStream, SharedLimit
-from twistedkv.errors import KVError, LeaseNotFoundError
+from twistedkv.errors import KVError, LeaseNotFoundError, PermissionDeniedError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.encode import prefixed
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_LEASES, LEASE_REVOKE, LEASE_TIME_TO_LIVE
@@ -120,7 +120,16 @@ class LeaseService:
         self._reply(call, lambda: len(self.applier.lessor) * _LEASE_BYTES, partial(self._leases, call))
 
     def _check_renewal(self, call: Call, lease_id: int) -> Deferred[None] | None:
-        """Raise a KVError unless the caller may renew a lease. If that takes several slices, return a Deferred."""
+        """Raise a KVError unless the caller may renew a lease. If that takes time, return a Deferred."""
+        try:
+            return self._check_renewal_now(call, lease_id)
+        except PermissionDeniedError:
+            if not self.reads.is_behind_follower():
+                raise
+            # The follower may have deleted the key that the caller may not write.
+            return self.reads.catch_up().addCallback(lambda _: self._check_renewal_now(call, lease_id))
+
+    def _check_renewal_now(self, call: Call, lease_id: int) -> Deferred[None] | None:
         if self.applier.auth.enabled:
             caller = self.identify(call)
             if self._has_many_to_check(caller, lease_id):
@@ -208,6 +217,7 @@ class LeaseService:
 
         On the leader, the leases are sorted by expiry.
         """
+        await self.reads.catch_up_as_leader()
         return await self.slicer.run(self._list(call.caller), call.client)
 
     def _list(self, caller: Caller) -> Steps[list[bytes]]:

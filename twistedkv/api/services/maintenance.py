@@ -187,6 +187,7 @@ class MaintenanceService:
     async def _hash_kv(self, call: Call) -> bytes:
         """Hash all keys as of a revision, without compacted revisions."""
         revision = pb.HashKVRequest.FromString(call.message).revision
+        await self.reads.catch_up_as_leader()
         found = await self._run_job(partial(self.hash_at, revision))
         response = pb.HashKVResponse(
             hash=found.hash, compact_revision=found.compact_revision, hash_revision=revision or found.revision

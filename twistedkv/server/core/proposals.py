@@ -36,7 +36,7 @@ from twistedkv.errors import (
 from twistedkv.pb.encode import varint, varint_of_id
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange
-from twistedkv.pb.rpc_pb2 import PutRequest
+from twistedkv.pb.rpc_pb2 import AlarmRequest, PutRequest
 from twistedkv.protocols.peer.interfaces import PeerTransport
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import ProposalDropped, Role
@@ -407,8 +407,9 @@ class Proposer:
         body = request.SerializeToString()
         InternalRaftRequest.FromString(body)
         self.propose(body, waiter, leading=leading)
-        if request.HasField("authenticate"):
-            return waiter.deferred  # A member that has not applied a login holds the calls with its token.
+        # A member that has not applied a login holds the calls with its token, and a listing changes nothing.
+        if request.HasField("authenticate") or (request.HasField("alarm") and request.alarm.action == AlarmRequest.GET):
+            return waiter.deferred
         return waiter.deferred.addCallback(self.after_leader)
 
     def after_leader(self, result: T) -> Deferred[T]:

@@ -55,6 +55,7 @@ class ReadIndexQueue:
         new_id: creates ids that are unique in the cluster, because the leader gets requests from all members.
         ownership: the ownership of this member's WAL; None if no other process can take the WAL over.
         may_overlap: whether the current leader accepts overlapping rounds.
+        is_behind_follower: whether this member leads, and has an early commit index above its own.
 
     Attributes:
         is_alone: whether this member leads as the only voter, so that no other member can have committed a write.
@@ -67,6 +68,7 @@ class ReadIndexQueue:
     lifecycle: Lifecycle
     ownership: WALOwnership | None = None
     may_overlap: Callable[[], bool] = lambda: True
+    is_behind_follower: Callable[[], bool] = lambda: False
 
     def __post_init__(self) -> None:
         self.is_alone = self.at_once = False
@@ -141,6 +143,11 @@ class ReadIndexQueue:
             return False
 
         return self.until_readable().addTimeout(CATCH_UP_S, self.clock).addCallbacks(lambda _: True, failed)
+
+    async def catch_up_as_leader(self) -> None:
+        """Catch up only if this member leads, and is behind a follower. This is for calls that show the local state."""
+        if self.is_behind_follower():
+            await self.catch_up()
 
     def begin_round(self) -> bytes | None:
         """Start a round if one is due, and return its context. If it is too early, schedule the drive loop for it."""

@@ -104,6 +104,12 @@ class Replicator:
         version = self._peers.version(member_id)
         return version is not None and version.has_early_commits
 
+    def may_be_ahead_of_leader(self) -> bool:
+        """Whether this member may apply an entry before its leader has committed it."""
+        node = self.node
+        is_partner = node.leader in node.quorum_partners and self.me in node.configuration.all_voters
+        return is_partner and self.takes_early_commits(node.leader)
+
     # --- from Raft ---------------------------------------------------------------------------------
 
     def send(self, messages: Sequence[Message]) -> None:

@@ -37,7 +37,7 @@ def build_leases(
     """Create the parts. They work from the member's start until it stops."""
     applier = apply_queue.applier
     primary = PrimaryLessor(node, applier, requests)
-    responder = LeaseResponder(primary=primary, applier=applier, peers=cluster.peers, clock=host.reactor)
+    responder = LeaseResponder(primary=primary, node=node, peers=cluster.peers, clock=host.reactor)
     forward = LeaseForward(
         node=node,
         peers=cluster.peers,

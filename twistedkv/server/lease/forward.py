@@ -101,7 +101,7 @@ class LeaseForward:
         """The remaining TTL of a lease, without its keys. Fails as :meth:`renew` does.
 
         Args:
-            catch_up: also wait until this member has applied all entries that the leader had applied.
+            catch_up: also wait until this member has applied all entries that any member had applied.
         """
         answer = await self._ask(lease_id, renew=False)
         answered_s = self.clock.seconds()

@@ -98,7 +98,7 @@ class PrimaryLessor:
             await self.until_certain()
 
     def time_to_live(self, lease_id: int) -> TimeToLive:
-        """Like :meth:`look_up`, without waiting. Call this directly after :meth:`up_to_date`, for a live lease."""
+        """Like :meth:`look_up`, without waiting. Call it after :meth:`until_committed_applied`, for a settled lease."""
         granted_s = self._applier.lessor.get(lease_id).ttl_s
         ttl_s = int(self._leases.remaining_s(lease_id))  # The TTL is rounded towards zero, as in Go.
         return TimeToLive(lease_id, ttl_s, granted_s, [])
@@ -106,6 +106,10 @@ class PrimaryLessor:
     def is_live(self, lease_id: int) -> bool:
         """Whether a lease exists and has not expired, as far as this member knows."""
         return lease_id in self._applier.lessor and self._leases.remaining_s(lease_id) > 0
+
+    def is_settled(self, lease_id: int) -> bool:
+        """Whether a lease is live, and no follower can have acknowledged its revocation."""
+        return self.is_live(lease_id) and self._revocation_index(lease_id) <= self._applier.applied_index
 
     async def find(self, lease_id: int) -> None:
         """Wait until this member is sure that it leads, and that a lease exists. Raises the errors of :meth:`renew`."""
@@ -131,6 +135,10 @@ class PrimaryLessor:
     async def until_certain(self) -> None:
         """Wait until this member is sure that it leads. Raises the same errors as :meth:`up_to_date`."""
         await self._until_applied(0)
+
+    async def until_committed_applied(self) -> None:
+        """Like :meth:`up_to_date`, without the round trip for entries that only a follower knows to be committed."""
+        await self._until_applied(self._raft_log.durable_commit)
 
     async def up_to_date(self) -> None:
         """Wait until this member is sure that it leads, and has applied all that any member may have applied.

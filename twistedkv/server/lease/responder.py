@@ -20,9 +20,9 @@ from twistedkv.errors import KVError, LeaseNotFoundError
 from twistedkv.pb.lease_pb2 import LeaseAnswer, LeaseAnswers, LeaseQueries, LeaseQuery
 from twistedkv.protocols.peer.interfaces import PeerTransport
 from twistedkv.raft.messages import Message, MessageType
+from twistedkv.raft.node import RaftNode
 from twistedkv.server.lease.primary import NotPrimaryError, PrimaryLessor
 from twistedkv.server.lease.timetolive import TimeToLive
-from twistedkv.state.apply import Applier
 
 # A query that has waited this long is answered with RETRY. Otherwise its repetitions would accumulate at the leader.
 MAX_WAIT_S: Final = 1.0
@@ -37,7 +37,7 @@ class LeaseResponder:
     """Answers each query of a batch exactly once."""
 
     primary: PrimaryLessor
-    applier: Applier
+    node: RaftNode
     peers: PeerTransport
     clock: IReactorTime
 
@@ -57,7 +57,7 @@ class LeaseResponder:
 
     def answer(self, queries: Sequence[LeaseQuery], reply: Reply) -> None:
         """Call ``reply`` with the answers, in one or more parts, now or later."""
-        # TTL queries wait until all acknowledged writes are applied, and renewals must not wait for them.
+        # TTL queries wait until all committed entries are applied, and renewals must not wait for them.
         if renewals := [query for query in queries if query.renew]:
             self._run(self._renew_all(renewals, reply), renewals, reply)
         if others := [query for query in queries if not query.renew]:
@@ -88,10 +88,10 @@ class LeaseResponder:
 
     async def _describe_all(self, queries: Sequence[LeaseQuery], reply: Reply) -> list[LeaseAnswer]:
         """Like :meth:`_renew_all`, for TTL queries."""
-        await self.primary.up_to_date()
+        await self.primary.until_committed_applied()
         answers: list[LeaseAnswer] = []
         for query in queries:
-            if self.primary.is_live(query.ID):
+            if self.primary.is_settled(query.ID):
                 answers.append(self._describe(query, self.primary.time_to_live(query.ID)))
             else:
                 self._run(self._answer_later(query), [query], reply)
@@ -111,7 +111,7 @@ class LeaseResponder:
             status=LeaseAnswer.FOUND,
             TTL=found.TTL,
             grantedTTL=found.grantedTTL,
-            applied_index=self.applier.applied_index,
+            applied_index=self.node.visible_index,  # A member that lists the keys first applies this index.
         )
 
 

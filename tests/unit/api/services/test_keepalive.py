@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.membercase import started
@@ -147,6 +148,17 @@ class KeepAliveStreamTests(SynchronousTestCase):
         self.assertEqual((self.forwarded(), call.done), ([1], False))
         self.answer(1)
         self.assertEqual((call.responses, type(call.error), self.forwarded()), ([(1, 10)], PermissionDeniedError, []))
+
+    def test_a_leader_that_is_behind_a_follower_catches_up_before_it_refuses(self):
+        reads, caught_up = self.member.member.requests.reads, [Deferred(), Deferred()]
+        self.patch(reads, "is_behind_follower", lambda: True)
+        self.patch(reads, "catch_up", iter(caught_up).__next__)
+        refused, allowed = self.open(FORBIDDEN), self.open(FORBIDDEN)
+        caught_up[0].callback(True)
+        self.assertEqual((type(refused.error), self.forwarded()), (PermissionDeniedError, []))
+        self.member.lessor.detach(FORBIDDEN, b"secret")
+        caught_up[1].callback(True)
+        self.assertEqual((allowed.error, self.forwarded()), (None, [FORBIDDEN]))
 
     def test_a_stream_reads_ahead_and_pauses_at_the_limit(self):
         call = self.open(*range(100, 100 + UNANSWERED + 3))
