@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Mapping
 from functools import partial
@@ -14,6 +13,7 @@ from twistedkv.cli.admin.restorepoints import series_option
 from twistedkv.cli.arguments import key_options, prefix_option
 from twistedkv.cli.command import Command
 from twistedkv.cli.completion import complete_key
+from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.review import (
     PlanReview,
@@ -60,6 +60,7 @@ _BACKUPS: Final = "to read older values from the backups, add --from-backup with
 @click.argument("key", shell_complete=complete_key)
 @prefix_option
 @click.option("--to", required=True, metavar="TIME|REVISION", help="Time or revision whose values to restore.")
+@click.option("--until", metavar="TIME|REVISION", help="Keep the changes that were made after this time or revision.")
 @click.option(
     "--from-backup",
     metavar="LOCATION",
@@ -85,6 +86,7 @@ async def revert(
     key: str,
     prefix: bool,
     to: str,
+    until: str | None,
     from_backup: str | None,
     yes: bool,
     dry_run: bool,
@@ -102,6 +104,9 @@ async def revert(
 
     Keys with a live lease, such as locks, are skipped, and so are deleted keys whose lease no longer exists. The exit
     status is then 1, unless you pass --without-leases.
+
+    With --until, only the changes between --to and --until are undone. Keys that were changed again later are skipped,
+    and the exit status is then 1.
 
     The preview does not hide secrets. When written to a pipe or a file, it lists all changes.
 
@@ -121,6 +126,8 @@ async def revert(
         raise CommandError("--from-backup requires a location", ExitStatus.BAD_ARGUMENTS)
     if series and not from_backup:
         raise CommandError("--series requires --from-backup", ExitStatus.BAD_ARGUMENTS)
+    if until is not None and from_backup:
+        raise CommandError("--until does not work with --from-backup", ExitStatus.BAD_ARGUMENTS)
     flags = ReviewFlags(
         yes=yes,
         dry_run=dry_run,
@@ -129,27 +136,32 @@ async def revert(
         show_all=show_all or not sys.stdout.isatty(),  # A pager or a script gets the whole list.
         show_secrets=True,
     )
-    name, point = os.fsencode(key), parse_point(to)
+    name, point = key_bytes(key), parse_point(to)
     if from_backup:
         return await _revert_from_backup(channel, name, prefix, point, flags, from_backup, series, keys)
     try:
-        return await _revert(channel, name, prefix, point, flags)
+        return await _revert(channel, name, prefix, point, None if until is None else parse_point(until), flags)
     except HistoryGoneError as error:
         raise CommandError(str(error), hint=f"{error.hint}; --to={error.oldest} reverts to it; {_BACKUPS}") from None
 
 
-async def _revert(channel: Channel, key: bytes, is_prefix: bool, point: Point, flags: ReviewFlags) -> ExitStatus:
+async def _revert(
+    channel: Channel, key: bytes, is_prefix: bool, point: Point, until: Point | None, flags: ReviewFlags
+) -> ExitStatus:
     try:
         revision = await resolve_point(channel, point)
+        last = 0 if until is None else await resolve_point(channel, until)
     except UnknownTimeError as error:
         raise CommandError(str(error), hint=f"{error.hint}; {_BACKUPS}") from None
+    if until is not None and last < max(revision, 1):
+        raise CommandError("--until must not be earlier than --to", ExitStatus.BAD_ARGUMENTS)
     _check_not_empty(revision, point)
     if is_prefix:
         await check_prefix(channel, key, (0, revision))
 
     async def make_plan(planner: Planner) -> Plan:
         try:
-            return await plan_revert(planner, key, revision, EVERYTHING if is_prefix else ONLY_THE_KEY)
+            return await plan_revert(planner, key, revision, EVERYTHING if is_prefix else ONLY_THE_KEY, until=last)
         except CompactedError:
             raise await compaction_error(channel, *_range_of(key, is_prefix)) from None
 

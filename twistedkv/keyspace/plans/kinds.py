@@ -78,10 +78,19 @@ class ValueEdit:
     lease: int = 0
 
 
-async def plan_revert(planner: Planner, prefix: bytes, revision: int, selection: KeySelection = EVERYTHING) -> Plan:
-    """Give keys the values that they had at a revision, and delete those that were created since."""
-    flags = EarlierFlags(planner, prefix, revision)
-    async with aclosing(_sides(planner, prefix, prefix, revision, selection)) as sides:
+async def plan_revert(
+    planner: Planner, prefix: bytes, revision: int, selection: KeySelection = EVERYTHING, *, until: int = 0
+) -> Plan:
+    """Give keys the values that they had at a revision, and delete those that were created since.
+
+    Args:
+        until: if it is not 0, the changes after this revision stay.
+    """
+    flags, sides = EarlierFlags(planner, prefix, revision, until), _sides(planner, prefix, prefix, revision, selection)
+    if until:
+        reader = RangeReader(planner.channel, prefix, until, is_prefix=selection is not ONLY_THE_KEY)
+        sides = _unchanged_since(reader, sides, planner.plan)
+    async with aclosing(sides):
         async for difference in sides:
             await planner.set(prefix + difference.key, difference.left, difference.right, is_own_lease=True)
             await flags.restore(difference)
@@ -245,14 +254,37 @@ async def missing_in(
     reader: RangeReader, sides: AsyncGenerator[KeyDifference, None]
 ) -> AsyncGenerator[KeyDifference, None]:
     """The items of the sorted ``sides`` whose keys the reader does not have below its prefix."""
+    async with aclosing(_beside(reader, sides)) as found:
+        async for difference, pair in found:
+            if pair is None:
+                yield difference
+
+
+async def _unchanged_since(
+    reader: RangeReader, sides: AsyncGenerator[KeyDifference, None], plan: Plan
+) -> AsyncGenerator[KeyDifference, None]:
+    """The items of the sorted ``sides`` whose left side is still as the reader has it. The plan counts the others."""
+    async with aclosing(_beside(reader, sides)) as found:
+        async for difference, pair in found:
+            if _content(pair) == _content(difference.left):
+                yield difference
+            elif _content(difference.right) in (_content(pair), _content(difference.left)):
+                plan.same += 1  # There was no change to undo, or it is already undone.
+            else:
+                plan.omit(reader.prefix + difference.key, OmissionReason.CHANGED_SINCE)
+
+
+async def _beside(
+    reader: RangeReader, sides: AsyncGenerator[KeyDifference, None]
+) -> AsyncGenerator[tuple[KeyDifference, KeyValue | None], None]:
+    """Each item of the sorted ``sides``, and its key as the reader has it."""
     async with aclosing(sides), aclosing(reader.pairs()) as pairs:
         pair = await anext(pairs, None)
         async for difference in sides:
             key = reader.prefix + difference.key
             while pair is not None and pair.key < key:
                 pair = await anext(pairs, None)
-            if pair is None or pair.key != key:
-                yield difference
+            yield difference, pair if pair is not None and pair.key == key else None
 
 
 class _Records:
