@@ -12,6 +12,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from twistedkv.cli.command import current_settings
+from twistedkv.cli.encoding import columns, displayed, padded, typed_bytes
 from twistedkv.cli.failures import BAD_FORMAT, CommandError, ExitStatus
 from twistedkv.cli.options import FORMATS
 from twistedkv.gocompat.words import quote
@@ -47,9 +48,9 @@ def show(
     if format_name == "simple":
         write_lines(simple)
     elif format_name == "json":
-        write_lines([go_json(message if value is None else value)])
+        write_lines([go_json(message if value is None else value).encode()])
     elif format_name == "fields" and fields is not None:
-        write_lines(map(_field_line, fields))
+        write_lines(_field_line(field).encode() for field in fields)
     elif format_name == "table" and table is not None:
         write_lines(boxed(*table))
     elif format_name == "protobuf" and message is not None:
@@ -81,10 +82,10 @@ def json_array() -> Iterator[Callable[[object], None]]:
 
 
 def write_lines(lines: Iterable[Line]) -> None:
-    """Write lines to standard output, and flush it. Bytes are written unchanged."""
+    """Write lines to standard output, and flush it. Text gets the locale's encoding; bytes are unchanged."""
     out = sys.stdout.buffer
     for line in lines:
-        out.write((line.encode() if isinstance(line, str) else line) + b"\n")
+        out.write((typed_bytes(displayed(line)) if isinstance(line, str) else line) + b"\n")
     out.flush()
 
 
@@ -162,7 +163,8 @@ def quoted(value: str | bytes) -> str:
 def boxed(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterable[str]:
     """Draw a table as etcdctl does since 3.7."""
     titles = [title.upper().replace("_", " ") for title in titles]
-    widths = [max(map(len, column)) for column in zip(titles, *rows, strict=True)]
+    rows = [list(map(displayed, row)) for row in rows]
+    widths = [max(map(columns, column)) for column in zip(titles, *rows, strict=True)]
 
     def line(left: str, middle: str, right: str) -> str:
         return left + middle.join("─" * (width + 2) for width in widths) + right
@@ -171,7 +173,7 @@ def boxed(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterable[str]
     yield "│" + "│".join(f" {title:^{width}} " for title, width in zip(titles, widths, strict=True)) + "│"
     yield line("├", "┼", "┤")
     for row in rows:
-        yield "│" + "│".join(f" {cell:>{width}} " for cell, width in zip(row, widths, strict=True)) + "│"
+        yield "│" + "│".join(f" {padded(cell, width, '>')} " for cell, width in zip(row, widths, strict=True)) + "│"
     yield line("└", "┴", "┘")
 
 

@@ -15,6 +15,7 @@ from typing import IO, Any, Final, TextIO
 
 import click
 
+from twistedkv.cli.encoding import columns, displayed, padded
 from twistedkv.cli.output import show
 from twistedkv.gocompat.sizes import size_text
 
@@ -44,7 +45,7 @@ def live(
     from rich.text import Text
 
     with Live(auto_refresh=False, transient=transient) as display:
-        yield lambda lines: display.update(Text.from_ansi("\n".join(lines)), refresh=True)
+        yield lambda lines: display.update(Text.from_ansi(displayed("\n".join(lines))), refresh=True)
 
 
 @contextmanager
@@ -108,13 +109,13 @@ def show_table(
 
 def table_lines(titles: Sequence[str], rows: Sequence[Sequence[str]], numbers: Sequence[int] = ()) -> Iterator[str]:
     """The lines of a table. ``numbers`` are the indexes of right-aligned columns."""
-    lines = [titles, *rows]
-    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    lines = [titles, *(list(map(displayed, row)) for row in rows)]
+    widths = [max(map(columns, column)) for column in zip(*lines, strict=True)]
     if len(widths) - 1 not in numbers:
         widths[-1] = 0  # Do not pad the last column: spaces at the end of long lines would take much memory.
     for line in lines:
         cells = [
-            cell.rjust(width) if at in numbers else cell.ljust(width)
+            padded(cell, width, ">" if at in numbers else "<")
             for at, (cell, width) in enumerate(zip(line, widths, strict=True))
         ]
         text = _GAP.join(cells).rstrip()

@@ -8,27 +8,33 @@ from typing import Final
 QUOTED: Final = r'"(?:[^"\\]|\\.)*"'
 """A pattern for a string in double quotes, which :func:`unquote` decodes."""
 
-_WORD: Final = re.compile(rf"({QUOTED})|'([^']*)'|([^\s'\"]\S*)")
+# Only these five characters are spaces in Go's regular expressions.
+_WORD: Final = re.compile(rf"({QUOTED})|'([^']*)'|(['\"])|([^\t\n\f\r ]+)")
 _ESCAPE: Final = re.compile(
-    rb"\\(?:([abfnrtv\\\"])|x([0-9a-fA-F]{2})|([0-7]{3})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|(.?))", re.DOTALL
+    r"\\(?:([abfnrtv\\\"])|x([0-9a-fA-F]{2})|([0-7]{3})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|(.?))", re.DOTALL
 )
-_SIMPLE: Final = dict(zip(b'abfnrtv\\"', b'\a\b\f\n\r\t\v\\"', strict=True))
-_ESCAPED: Final = {chr(character): f"\\{chr(letter)}" for letter, character in _SIMPLE.items()}
+_SIMPLE: Final = dict(zip('abfnrtv\\"', '\a\b\f\n\r\t\v\\"', strict=True))
+_ESCAPED: Final = {character: f"\\{letter}" for letter, character in _SIMPLE.items()}
 _MAX_INT64: Final = (1 << 63) - 1
 
 
-def split_words(line: str) -> list[bytes]:
-    """Split a line into words. A word may be in single quotes, or in double quotes with Go's escapes.
+def split_words(line: str) -> list[str]:
+    """Split a line into words. A word may be in single quotes, or in double quotes; see :func:`unescape`.
 
     Source: etcd ``etcdctl/ctlv3/command/util.go``.
 
     Raises:
         ValueError: there is an invalid escape.
     """
-    words = []
-    for quoted, literal, bare in _WORD.findall(line):
-        words.append(unquote(quoted) if quoted else (bare or literal).encode("utf-8", "surrogateescape"))
-    return words
+    found = _WORD.findall(line)
+    return [
+        unescape(quoted) if quoted else bare or literal for quoted, literal, unclosed, bare in found if not unclosed
+    ]
+
+
+def from_unclosed_quote(line: str) -> str:
+    """The rest of a line from a quote that is not closed, and that :func:`split_words` skips; empty without one."""
+    return next((line[word.start() :] for word in _WORD.finditer(line) if word[3]), "")
 
 
 def quote(data: bytes) -> str:
@@ -36,13 +42,16 @@ def quote(data: bytes) -> str:
     return '"' + "".join(map(_quote_one, data.decode("utf-8", "surrogateescape"))) + '"'
 
 
-def unquote(text: str) -> bytes:
+def unescape(text: str) -> str:
     """Decode a Go string in double quotes.
+
+    Escapes stand for bytes, whatever the encoding of the rest is. So those above 127 become surrogates, which the error
+    handler "surrogateescape" encodes.
 
     Raises:
         ValueError: there is an invalid escape.
     """
-    return _ESCAPE.sub(_unescaped, text[1:-1].encode("utf-8", "surrogateescape"))
+    return _ESCAPE.sub(lambda escape: _unescaped(escape).decode("ascii", "surrogateescape"), text[1:-1])
 
 
 def parse_int(text: str, base: int = 10) -> int:
@@ -62,10 +71,10 @@ def parse_int(text: str, base: int = 10) -> int:
     return number
 
 
-def _unescaped(match: re.Match[bytes]) -> bytes:
+def _unescaped(match: re.Match[str]) -> bytes:
     simple, byte, octal, short, long, wrong = match.groups()
     if simple:
-        return bytes((_SIMPLE[simple[0]],))
+        return _SIMPLE[simple].encode()
     if byte or octal:
         number = int(byte, 16) if byte else int(octal, 8)
         if number < 256:

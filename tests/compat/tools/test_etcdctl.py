@@ -59,6 +59,8 @@ TXN = [
     EtcdctlCommand(("txn",), "\nput a 1\nput b 2\nget a b0 --keys-only\ndel c d --prev-kv\n\n\n"),
     EtcdctlCommand(("txn",), 'create("none") = "0"\n\nput none --ignore-value\n\n\n'),
     EtcdctlCommand(("txn",), "\nput dup 1\nput dup 2\n\n\n"),
+    EtcdctlCommand(("txn",), "\n\u3000put 张\u3000三 a\xa0b\vc\u3000\nget 张 张三\ndel 张\u3000三\u3000x\n\n\n"),
+    EtcdctlCommand(("txn",), 'value("张\u3000三")\u3000!=\xa0"" # note\n\ndel 张\u3000三 --prev-kv\n\n\nrest\n'),
     EtcdctlCommand(("txn",), 'nonsense("k") = "v"\n\n\n\n'),
     EtcdctlCommand(("txn", "-w", "json"), 'value("b") = "2"\n\nput b 3 --prev-kv\nget b\ndel a --prev-kv\n\n\n'),
     EtcdctlCommand(("txn", "-w", "fields"), 'value("b") = "2"\n\n\nput b 4\nget b\n\n'),

@@ -8,13 +8,13 @@ Source: curl(1), "OPTIONS".
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
+from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.options import GLOBAL_OPTIONS
 
@@ -161,7 +161,7 @@ def _value_of(written: str, remaining: Iterator[str]) -> str:
 def _path(word: str) -> CurlArgument:
     """A path, with those characters escaped that cannot be in a URL."""
     if word.startswith("/"):
-        return CurlArgument(quote(os.fsencode(_without_dot_segments(word)), safe=_KEPT_IN_PATH), is_path=True)
+        return CurlArgument(quote(key_bytes(_without_dot_segments(word)), safe=_KEPT_IN_PATH), is_path=True)
     # curl would take the word for another server's name, and send the credentials there.
     if _URL.match(word):
         hint = "name the server before the command: tkv --endpoints=URL curl /PATH"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import os
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from shutil import get_terminal_size
@@ -22,6 +21,7 @@ from twistedkv.cli.diagnosis.load import (
     generate,
     temporary_keys,
 )
+from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.options import ByteCount, Duration
 from twistedkv.cli.output import quoted, show, write_lines
@@ -64,7 +64,7 @@ def bench(operation: str, duration_s: float, clients: int, rate: float, value_si
       tkv bench get --clients=200
       tkv bench put --rate=500 --duration=1m
     """
-    start = os.fsencode(prefix)
+    start = key_bytes(prefix)
     spec = LoadSpec(start, 16, value_size, clients, rate=rate, duration_s=duration_s, is_read=operation == "get")
 
     def progress_lines(results: LoadResults) -> Iterator[str]:
@@ -133,7 +133,7 @@ _defrag_option = click.option("--auto-defrag", is_flag=True, help="Release unuse
 def perf(load: str, prefix: str, duration_s: float, auto_compact: bool, auto_defrag: bool) -> None:
     """Check whether the cluster keeps up with 150, 1000, 8000 or 15000 puts per second."""
     clients, rate = _RATES[_parse_size(load)]
-    spec = LoadSpec(os.fsencode(prefix), 256, 1024, clients, rate=rate, duration_s=duration_s)
+    spec = LoadSpec(key_bytes(prefix), 256, 1024, clients, rate=rate, duration_s=duration_s)
 
     async def measure(channel: Channel) -> LoadResults:
         async with temporary_keys(channel, spec.prefix, auto_compact):
@@ -161,7 +161,7 @@ def datascale(load: str, prefix: str, auto_compact: bool, auto_defrag: bool) -> 
     Measures the first server in --endpoints.
     """
     clients, count = _COUNTS[_parse_size(load)]
-    spec = LoadSpec(os.fsencode(prefix), 512, 512, clients, count=count)
+    spec = LoadSpec(key_bytes(prefix), 512, 512, clients, count=count)
 
     async def measure(channel: Channel) -> tuple[LoadResults, float]:
         async with temporary_keys(channel, spec.prefix, auto_compact):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 from collections import Counter, deque
 from collections.abc import Iterable
 from contextlib import suppress
@@ -18,6 +17,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.cli.arguments import separator_option
 from twistedkv.cli.command import Command, current_settings, prepare_long_run
+from twistedkv.cli.encoding import key_bytes, readable, typed_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.listing import split_key
 from twistedkv.cli.options import Duration
@@ -30,7 +30,6 @@ from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.gocompat.sizes import size_text
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
@@ -79,7 +78,7 @@ class ChangeCounter:
         )
         return [
             (
-                printable(name),
+                readable(name),
                 f"{rate('puts', name):.1f}",
                 f"{rate('deletes', name):.1f}",
                 size_text(round(rate("bytes", name))),
@@ -120,7 +119,7 @@ async def top(
         with suppress(CancelledError):  # Ctrl-C cancels the command.
             await _follow_users(channel, interval_s, count)
         return
-    counter = ChangeCounter(os.fsencode(prefix), separator.encode(), depth, interval_s)
+    counter = ChangeCounter(key_bytes(prefix), typed_bytes(separator), depth, interval_s)
 
     start, end = prefix_range(counter.prefix)
     watcher = Watcher(channel, pb.WatchCreateRequest(key=start, range_end=end))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
@@ -11,6 +10,7 @@ from dataclasses import replace
 import click
 
 from twistedkv.cli.command import Command, current_settings
+from twistedkv.cli.encoding import as_utf_8, columns, key_bytes, readable
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.keyspace.revisions import parse_point, resolve_point
 from twistedkv.cli.keyspace.scan import RangeScan
@@ -25,7 +25,7 @@ from twistedkv.keyspace.linediff import DiffLimits, DiffLine, DiffMark, line_dif
 from twistedkv.keyspace.printable import printable
 
 _FAILED = 2  # Like diff(1), the command exits with this status if the comparison fails.
-VALUE_WIDTH = 72  # At most this many characters of a value are shown beside its key.
+VALUE_WIDTH = 72  # A value takes at most this many columns beside its key.
 MAX_CHANGED_LINES = 10_000  # The limit applies to each value separately.
 _DIFF_LIMITS = DiffLimits(
     context_lines=1, changed_lines=MAX_CHANGED_LINES, line_characters=1000, counts_unchanged=False
@@ -76,8 +76,8 @@ def diff(left: str, right: str | None, left_point: str, right_point: str, other:
     async def print_differences(channel: Channel) -> int:
         count = 0
         async with open_channel(second, channel.reactor) if other else nullcontext(channel) as far:
-            first = RangeScan(channel, os.fsencode(left), await resolve_point(channel, parse_point(left_point)))
-            prefix = os.fsencode(left if right is None else right)
+            first = RangeScan(channel, key_bytes(left), await resolve_point(channel, parse_point(left_point)))
+            prefix = key_bytes(left if right is None else right)
             last = RangeScan(far, prefix, await resolve_point(far, parse_point(right_point)))
             with progress("Comparing", "keys", sys.stdout) as report, _printer(first.prefix, names_only) as add:
                 async for difference in differences(first, last, report):
@@ -131,7 +131,7 @@ def _difference_value(diff: KeyDifference) -> dict[str, object]:
 
 def difference_lines(diff: KeyDifference, names_only: bool = False) -> Iterator[str]:
     """How ``diff`` prints a difference."""
-    name = printable(diff.key)
+    name = readable(diff.key)
     if diff.left is not None and diff.right is not None:
         yield styled(f"~ {name}", fg="yellow")
         if not names_only:
@@ -143,13 +143,21 @@ def difference_lines(diff: KeyDifference, names_only: bool = False) -> Iterator[
 
 
 def shortened(value: bytes, width: int = VALUE_WIDTH) -> str:
-    """The beginning of a value in one line."""
+    """The beginning of a value in one line of at most ``width`` columns."""
+    value = as_utf_8(value)
     text = printable(value[: 4 * width])
-    return text if len(text) <= width and len(value) <= 4 * width else f"{text[: width - 1]}…"
+    if columns(text) <= width and len(value) <= 4 * width:
+        return text
+    text = text[: width - 1]
+    while columns(text) >= width:
+        text = text[:-1]
+    return f"{text}…"
 
 
 def value_changes(old: bytes, new: bytes) -> Iterator[str]:
     """The lines that differ between two values, with their context."""
+    if as_utf_8(old) != as_utf_8(new):  # Otherwise only the encoding differs, and the bytes show that.
+        old, new = as_utf_8(old), as_utf_8(new)
     # An empty value needs no note: its side has no lines, and the callers say whether the key exists.
     return styled_lines(line_diff(old or None, new or None, _DIFF_LIMITS))
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import sys
 from collections import deque
@@ -14,6 +13,7 @@ import click
 from twistedkv.admin.auditsearch import MAX_REVISIONS, known_authors
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.completion import complete_key
+from twistedkv.cli.encoding import key_bytes, readable
 from twistedkv.cli.keyspace.diff import VALUE_WIDTH, shortened, value_changes
 from twistedkv.cli.output import json_array, write_lines
 from twistedkv.cli.session import run_connected
@@ -50,7 +50,7 @@ def history(key: str, with_changes: bool, full: bool) -> None:
       tkv history /config/theme
       tkv history /config/theme --diff
     """
-    name = os.fsencode(key)
+    name = key_bytes(key)
     if current_settings().write_out == "json":
         with json_array() as add:
             _read(name, lambda revision, author: add(_revision_value(revision, author)), sys.stdout)
@@ -119,7 +119,7 @@ def _revision_lines(entry: KeyRevision, author: str) -> Iterator[str]:
 def _revision_row(entry: KeyRevision, author: str, width: int | None) -> Sequence[str]:
     """The cells of a table. ``width`` is that of the value; None prints all of it."""
     pair = entry.event.kv
-    value = printable(pair.value) if width is None else shortened(pair.value, width)
+    value = readable(pair.value) if width is None else shortened(pair.value, width)
     return str(pair.mod_revision), _time_cell(entry), entry.change, str(pair.version or ""), author, value
 
 

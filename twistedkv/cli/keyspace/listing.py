@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
@@ -12,6 +11,7 @@ import click
 from twistedkv.cli.arguments import revision_option, separator_option
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.connections.target import CommandTarget
+from twistedkv.cli.encoding import key_bytes, readable, typed_bytes
 from twistedkv.cli.keyspace.scan import RangeScan, count_keys
 from twistedkv.cli.output import show
 from twistedkv.cli.session import run_connected
@@ -20,7 +20,6 @@ from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError, UserNotFoundError
 from twistedkv.gocompat.sizes import size_text
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb.keys import FROM_KEY, prefix_end, prefix_range
 from twistedkv.plurals import counted
 
@@ -164,7 +163,7 @@ def ls(prefix: str, revision: int, separator: str, sizes: bool | None) -> None:
     _, root = _read_directory(prefix, separator, 1, revision, sizes)
     titles = ("NAME", "KEYS", "SIZE") if root.size is not None else ("NAME", "KEYS")
     rows = [
-        (printable(name), f"{node.keys:,}", *(() if node.size is None else (size_text(node.size),)))
+        (readable(name), f"{node.keys:,}", *(() if node.size is None else (size_text(node.size),)))
         for name, node in root.parts.items()
     ]
     show_table(titles, rows, [_node_value(name, node) for name, node in root.parts.items()], numbers=(1, 2))
@@ -185,7 +184,7 @@ def tree(prefix: str, revision: int, separator: str, sizes: bool | None, depth: 
       tkv tree /registry --depth=2
     """
     directory, root = _read_directory(prefix, separator, depth, revision, sizes)
-    lines = _tree_lines(printable(directory) or "all keys", root, separator)
+    lines = _tree_lines(readable(directory) or "all keys", root, separator)
     show(None, lines, _node_value(directory, root))
 
 
@@ -193,9 +192,9 @@ def _read_directory(
     prefix: str, separator: str, depth: int, revision: int, sizes: bool | None
 ) -> tuple[bytes, TreeNode]:
     """Count the keys below ``prefix``, which gets a separator at its end if it has none."""
-    directory = os.fsencode(prefix if not prefix or prefix.endswith(separator) else prefix + separator)
+    directory = key_bytes(prefix if not prefix or prefix.endswith(separator) else prefix + separator)
     return directory, run_connected(
-        lambda channel: read_tree(channel, directory, separator.encode(), depth, revision, sizes)
+        lambda channel: read_tree(channel, directory, typed_bytes(separator), depth, revision, sizes)
     )
 
 
@@ -211,8 +210,8 @@ def _tree_lines(name: str, root: TreeNode, separator: str) -> Iterator[str]:
     def lines(node: TreeNode, indent: str) -> Iterator[str]:
         for at, (name, part) in enumerate(node.parts.items(), 1):
             is_last = at == len(node.parts)
-            is_branch = part.keys > 1 or name.endswith(separator.encode())
-            yield f"{indent}{'└── ' if is_last else '├── '}{_label(printable(name), part, is_branch)}"
+            is_branch = part.keys > 1 or name.endswith(typed_bytes(separator))
+            yield f"{indent}{'└── ' if is_last else '├── '}{_label(readable(name), part, is_branch)}"
             yield from lines(part, indent + ("    " if is_last else "│   "))
 
     yield _label(name, root, is_branch=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
@@ -13,6 +12,7 @@ from twisted.internet.task import deferLater
 
 from twistedkv.cli.arguments import exact_arguments
 from twistedkv.cli.command import Command, current_settings, prepare_long_run
+from twistedkv.cli.encoding import key_bytes, readable
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_later_keys
@@ -26,7 +26,6 @@ from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event, KeyValue
@@ -77,9 +76,9 @@ def make_mirror(
         text = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one"
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
     new_prefix = "" if no_dest_prefix else dest_prefix or prefix
-    warn_of_later_keys(os.fsencode(prefix))
+    warn_of_later_keys(key_bytes(prefix))
     if prefix.endswith("/"):
-        warn_of_joined_names(os.fsencode(prefix), os.fsencode(new_prefix))
+        warn_of_joined_names(key_bytes(prefix), key_bytes(new_prefix))
 
     async def work(source: Channel) -> None:
         settings = replace(
@@ -90,7 +89,7 @@ def make_mirror(
         )
         async with open_channel(settings, source.reactor) as copy:
             await copy.unary(methods.STATUS, pb.StatusRequest())  # Fail immediately if the address is wrong.
-            await _PrefixCopier(source, copy, os.fsencode(prefix), os.fsencode(new_prefix), max_txn_ops).run(revision)
+            await _PrefixCopier(source, copy, key_bytes(prefix), key_bytes(new_prefix), max_txn_ops).run(revision)
 
     prepare_long_run(draws=True)
     run_connected(work)
@@ -158,7 +157,7 @@ class _PrefixCopier:
     def _put(self, pair: KeyValue) -> pb.RequestOp:
         if pair.lease and not self.has_warned:
             self.has_warned = True
-            click.echo(_NO_LEASES.format(key=printable(pair.key)), err=True)
+            click.echo(_NO_LEASES.format(key=readable(pair.key)), err=True)
         return pb.RequestOp(request_put=pb.PutRequest(key=self._new_key(pair.key), value=pair.value))
 
     def _new_key(self, key: bytes) -> bytes:

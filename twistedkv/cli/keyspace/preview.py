@@ -6,11 +6,11 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
+from twistedkv.cli.encoding import readable
 from twistedkv.cli.keyspace.diff import difference_lines
 from twistedkv.cli.terminal import styled
 from twistedkv.keyspace.comparing import KeyDifference
 from twistedkv.keyspace.plans.plan import OmittedKeys, Plan, PlannedChange
-from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.redaction import looks_secret
 from twistedkv.plurals import counted
 
@@ -46,7 +46,7 @@ def _lease_note(change: PlannedChange) -> str:
 def warning_lines(plan: Plan) -> Iterator[str]:
     """The warnings about values that the plan would break."""
     for key, warning in plan.warnings.items():
-        yield f"Warning: {printable(key)}: {warning}"
+        yield f"Warning: {readable(key)}: {warning}"
     others = plan.warning_count - len(plan.warnings)
     if others:
         yield f"Warning: the same kind of problem affects another {counted(others, 'key')}."
@@ -55,6 +55,6 @@ def warning_lines(plan: Plan) -> Iterator[str]:
 def omitted_names(omitted: OmittedKeys) -> Iterator[str]:
     """The first keys that are left out for one reason."""
     for key in omitted.keys:
-        yield _INDENT + printable(key)
+        yield _INDENT + readable(key)
     if omitted.count > len(omitted.keys):
         yield f"{_INDENT}… and {omitted.count - len(omitted.keys):,} more"

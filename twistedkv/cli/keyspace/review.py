@@ -12,6 +12,7 @@ from typing import Final
 import click
 
 from twistedkv.cli.command import current_settings
+from twistedkv.cli.encoding import readable, typed_text
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.preview import change_lines, omitted_names, warning_lines
 from twistedkv.cli.options import cluster_options
@@ -23,7 +24,6 @@ from twistedkv.keyspace.comparing import REPEATABLE_TXN
 from twistedkv.keyspace.plans.executor import PlanExecutor, PlanStoppedError, UncertainError
 from twistedkv.keyspace.plans.plan import KeyAction, OmissionReason, Plan, PlannedChange
 from twistedkv.keyspace.plans.planner import LeasePolicy, Planner
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.plurals import counted
@@ -42,6 +42,7 @@ _SKIPPED: Final = {
     OmissionReason.HAD_LEASE: (
         "Skipped {keys} {had_lease}. Add --with-leases to {write} them, or --without-leases to leave them out."
     ),
+    OmissionReason.CHANGED_SINCE: "Skipped {keys} with a later change.",
     OmissionReason.FORBIDDEN: "Skipped {keys} that you may not change. `tkv whoami` shows your user and roles.",
     OmissionReason.TOO_LARGE: "Skipped {keys} whose values are too large for the server.",
 }
@@ -196,19 +197,25 @@ class PlanReview:
     async def _apply(self, channel: Channel, plan: Plan) -> None:
         can_revert = bool(plan.count) and not self._replaces_leases and await _can_revert(channel, plan)
         executor = PlanExecutor(channel, plan, keeps_receipt=False)
-        is_uncertain = False
+        is_uncertain, until = False, 0
         try:
             with self.applying(plan, lambda: executor.done) as report:
                 async for _ in executor.transactions():
                     report()
-            click.echo(self.messages.applied(plan, executor.receipt.last_revision))
+            until = executor.receipt.last_revision
+            click.echo(self.messages.applied(plan, until))
         except UncertainError:
             is_uncertain = True
             raise
         finally:
             if can_revert and (executor.done or is_uncertain):
                 has_leases = self.flags.live_leases or bool(plan.ends_s)
-                command = _revert_command(plan, executor.receipt.revision, has_leases)
+                revision = executor.receipt.revision
+                if until - revision != len(plan.parts):  # It has stopped, or others wrote between its transactions.
+                    when = f"between revisions {revision} and {until}" if until else f"after revision {revision}"
+                    where = readable(plan.place) or "all keys"
+                    click.echo(f"The following command also reverts other changes to {where} {when}.", err=True)
+                command = _revert_command(plan, revision, until, has_leases)
                 click.echo(f"To undo this: {command}", err=True)
 
     async def _show(self, plan: Plan) -> None:
@@ -217,7 +224,7 @@ class PlanReview:
         else:
             write_lines(line for change in plan.shown for line in self._change_lines(change))
             if plan.count > len(plan.shown):
-                click.echo(f"… and {plan.count - len(plan.shown):,} more. Add --show-all to see all changes.")
+                write_lines([f"… and {plan.count - len(plan.shown):,} more. Add --show-all to see all changes."])
         click.echo(await self.messages.planned(plan))
         if len(plan.parts) > 1:
             click.echo(f"That takes {len(plan.parts):,} transactions, so other clients can see a part of the change.")
@@ -239,7 +246,7 @@ class PlanReview:
                 continue
             is_error = True
             if reason is OmissionReason.TOO_LARGE and omitted.count == 1:
-                click.echo(f"Skipped {printable(omitted.keys[0])}: its value is too large for the server", err=True)
+                click.echo(f"Skipped {readable(omitted.keys[0])}: its value is too large for the server", err=True)
                 continue
             keys = counted(omitted.count, "key")
             title = _SKIPPED[reason].format(keys=keys, had_lease=messages.had_lease, write=messages.write)
@@ -249,7 +256,7 @@ class PlanReview:
 
 async def _can_revert(channel: Channel, plan: Plan) -> bool:
     """Whether ``tkv revert`` can undo the plan: the user can type the name of its key or folder, and may read it."""
-    if printable(plan.place).encode() != plan.place:
+    if not typed_text(plan.place).isprintable():
         return False
     if plan.count > 1:
         start, end = prefix_range(plan.place)
@@ -261,10 +268,12 @@ async def _can_revert(channel: Channel, plan: Plan) -> bool:
     return True
 
 
-def _revert_command(plan: Plan, revision: int, has_leases: bool) -> str:
-    """The command that undoes a plan. It has no --yes, because it also reverts later changes in the folder."""
-    path = plan.place.decode()
+def _revert_command(plan: Plan, revision: int, until: int, has_leases: bool) -> str:
+    """The command that undoes a plan. ``until`` is the plan's last revision, or 0 if that is not known."""
+    path = typed_text(plan.place)
     words = ["tkv", *cluster_options(current_settings()), "revert", f"--to={revision}"]
+    if until:
+        words.append(f"--until={until}")
     if has_leases:
         words.append("--live-leases")
     if plan.count > 1:

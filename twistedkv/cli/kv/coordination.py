@@ -13,6 +13,7 @@ from twisted.internet.defer import CancelledError, Deferred
 
 from twistedkv.agent.supervisor import KILL_AFTER_S, Program, SignalForwarder
 from twistedkv.cli.command import Command, prepare_long_run
+from twistedkv.cli.encoding import key_bytes, typed_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, SignalError
 from twistedkv.cli.options import WholeSeconds
 from twistedkv.cli.output import show_response
@@ -69,7 +70,7 @@ def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bo
 
     async def hold(channel: Channel) -> int:
         async with Lease(channel, ttl_s) as lease:
-            ours = Lock(channel, os.fsencode(name), lease.id)
+            ours = Lock(channel, key_bytes(name), lease.id)
             if not await ours.acquire(blocking=not no_wait):  # Revoking the lease releases the lock.
                 raise CommandError(f"another client has the lock {name}", ExitStatus.LOCKED)
             if not lease.is_alive:  # The lease was lost in an outage while we waited, so the key is about to expire.
@@ -104,12 +105,12 @@ def elect(arguments: tuple[str, ...], listen: bool) -> None:
         raise CommandError("proposal given but -l is set", ExitStatus.BAD_ARGUMENTS)
     if not listen and len(arguments) == 1:
         raise CommandError("no proposal argument but -l not set", ExitStatus.BAD_ARGUMENTS)
-    name, *value = map(os.fsencode, arguments)
+    name = key_bytes(arguments[0])
 
     async def lead(channel: Channel) -> None:
         async with Lease(channel, _ELECTION_TTL_S) as lease:
             election = Election(channel, name, lease.id)
-            await election.campaign(value[0])
+            await election.campaign(typed_bytes(arguments[1]))
             if not lease.is_alive or not await _hold_key(channel, lease, election):
                 raise CommandError("elect: session expired")
             await election.resign()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import sys
 import time
@@ -23,6 +22,7 @@ from twistedkv.cli.arguments import (
 )
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.completion import complete_key
+from twistedkv.cli.encoding import key_bytes, typed_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, SignalError, as_command_error
 from twistedkv.cli.options import complete_words
 from twistedkv.cli.output import show_response
@@ -140,7 +140,7 @@ def get(
     if at is not None and request.revision:
         raise _exclusive("--rev", "--at")
     response = None
-    prefix = os.fsencode(arguments[0]) if selection["prefix"] else b""
+    prefix = key_bytes(arguments[0]) if selection["prefix"] else b""
     # Only these options hide the keys. Otherwise the output shows what the prefix selects, so no warning is needed.
     unseen = prefix if print_value_only or count_only else b""
     if at is None and not stream and not (unseen and _may_lack_slash(unseen)):
@@ -233,13 +233,13 @@ def put_request(
             raise CommandError("put command needs only 1 argument when 'ignore-value' is set", ExitStatus.BAD_ARGUMENTS)
     elif len(arguments) > 1:
         warn_of_ignored(arguments[2:], "VALUE")
-        value = os.fsencode(arguments[1])
+        value = typed_bytes(arguments[1])
     elif not (value := sys.stdin.buffer.read()):
         raise CommandError(usage, ExitStatus.BAD_ARGUMENTS)
     with as_command_error(ValueError, text="bad lease ID ({}), expecting ID in Hex", status=ExitStatus.BAD_ARGUMENTS):
         lease_id = parse_int(lease, 16)
     return pb.PutRequest(
-        key=os.fsencode(arguments[0]),
+        key=key_bytes(arguments[0]),
         value=value,
         lease=lease_id,
         prev_kv=prev_kv,
@@ -313,13 +313,13 @@ def _key_range(arguments: Sequence[str], prefix: bool, from_key: bool) -> tuple[
     """The ``key`` and ``range_end`` of a request."""
     if prefix and from_key:
         raise _exclusive("--prefix", "--from-key")
-    key = os.fsencode(arguments[0])
+    key = key_bytes(arguments[0])
     if len(arguments) > 1:
         if prefix or from_key:
             text = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set"
             raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
         warn_of_ignored(arguments[2:], "RANGE_END")
-        return key, os.fsencode(arguments[1])
+        return key, key_bytes(arguments[1])
     if prefix:
         return prefix_range(key)
     return (key or b"\0", FROM_KEY) if from_key else (key, b"")

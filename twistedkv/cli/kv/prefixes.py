@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from twistedkv.cli.encoding import as_utf_8
 from twistedkv.cli.output import quoted
 from twistedkv.client import methods
 from twistedkv.client.transport.retry import is_outage
@@ -21,18 +22,19 @@ if TYPE_CHECKING:  # slow to import
 def warn_of_later_keys(prefix: bytes) -> None:
     """Warn about a prefix that will also apply to keys that do not exist yet."""
     if may_lack_slash(prefix):
-        click.echo(f"Warning: {slash_advice(prefix)}", err=True)
+        click.echo(f"Warning: {slash_advice(as_utf_8(prefix))}", err=True)
 
 
 def warn_of_overlap(overlap: PrefixOverlap) -> None:
     """Warn if the prefix has selected a key that is probably not meant."""
     if overlap.unintended is not None:
-        click.echo(f"Warning: {slash_advice(overlap.prefix, overlap.unintended)}", err=True)
+        click.echo(f"Warning: {slash_advice(as_utf_8(overlap.prefix), as_utf_8(overlap.unintended))}", err=True)
 
 
 def warn_of_joined_names(old: bytes, new: bytes) -> None:
     """Warn if replacing the prefix ``old`` by ``new`` leaves no separator before the rest of a name."""
     if may_lack_slash(new) and not may_lack_slash(old):
+        old, new = as_utf_8(old), as_utf_8(new)
         change = f"{quoted(old + b'db/host')} becomes {quoted(new + b'db/host')}"
         click.echo(f"Warning: A key such as {change}. For a folder, write {quoted(new + b'/')}.", err=True)
 

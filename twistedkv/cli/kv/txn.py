@@ -11,16 +11,21 @@ import click
 
 from twistedkv.cli.arguments import exact_arguments
 from twistedkv.cli.command import Command
+from twistedkv.cli.encoding import key_bytes, typed_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.kv.keys import ask_deleting, delete, delete_request, get, put, put_request, range_request
+from twistedkv.cli.kv.lines import InputLines, trimmed, typed_words
 from twistedkv.cli.output import quoted, show_response
 from twistedkv.client import methods
-from twistedkv.gocompat.words import QUOTED, parse_int, split_words, unquote
+from twistedkv.gocompat.words import QUOTED, parse_int, unescape
 from twistedkv.pb import rpc_pb2 as pb
 
 T = TypeVar("T")
 
 _COMPARE: Final = re.compile(rf"([^(]*)\(\s*(?:({QUOTED})\s*(?:\)\s*(\S+)\s*({QUOTED})?)?)?")
+# What may follow a comparison without changing its meaning.
+_HARMLESS_REST: Final = re.compile(r"(?:[;,]|&&|and)?\s*(?:(?:#|//).*)?", re.IGNORECASE)
+_COMPARE_FORM: Final = 'write each comparison on its own line, as in value("KEY") = "VALUE"; all must be true'
 _COMPARE_TARGETS: Final = {  # Each name maps to the comparison's target, and to the field for the expected value.
     **dict.fromkeys(("ver", "version"), (pb.Compare.VERSION, "version")),
     **dict.fromkeys(("c", "create"), (pb.Compare.CREATE, "create_revision")),
@@ -63,17 +68,20 @@ def txn(interactive: bool) -> None:
       \b
       END
     """
+    lines = InputLines(sys.stdin.buffer)
 
     def read(title: str, parse: Callable[[str], T]) -> list[T]:
         if interactive:
             click.echo(title)
-        return [parse(line) for line in _read_list()]
+        return [parse(line) for line in _read_list(lines)]
 
     request = pb.TxnRequest(
         compare=read("compares:", parse_compare),
         success=read("success requests (get, put, del):", parse_request),
         failure=read("failure requests (get, put, del):", parse_request),
     )
+    if lines.has_more():
+        click.echo("Warning: ignoring the input after the third empty line, which ends the transaction", err=True)
     deletions = [operation.request_delete_range for operation in (*request.success, *request.failure)]
     show_response(ask_deleting(methods.TXN, request, deletions))
 
@@ -82,23 +90,27 @@ def parse_compare(line: str) -> pb.Compare:
     """Parse a comparison such as ``value("key") = "value"``."""
     match = _COMPARE.match(line)
     if match is None:
-        raise _invalid_input(f"malformed comparison: {line}")
+        raise _invalid_input(f"malformed comparison: {line}", _COMPARE_FORM)
     target, key, operator, value = (part or "" for part in match.groups())
     if not value:
         parts = f'{target}({key or quoted("")}) {operator} ""'
-        raise _invalid_input(f"malformed comparison: {line}; got {parts}")
+        raise _invalid_input(f"malformed comparison: {line}; got {parts}", _COMPARE_FORM)
+    if rest := line[match.end() :].strip():
+        if not _HARMLESS_REST.fullmatch(rest):
+            raise _invalid_input(f"malformed comparison: {line} (unexpected {rest})", _COMPARE_FORM)
+        click.echo(f"Warning: ignoring {rest} after a comparison", err=True)
     if target not in _COMPARE_TARGETS:
         raise _invalid_input(f"malformed comparison: {line} (unknown target {target})")
     if operator not in _COMPARE_RESULTS:
         raise _invalid_input(f"malformed comparison: {line} (the operator must be =, !=, < or >)")
     code, field = _COMPARE_TARGETS[target]
     try:
-        expected = unquote(value)
-        compare = pb.Compare(key=unquote(key), target=code, result=_COMPARE_RESULTS[operator])
+        expected = unescape(value)
+        compare = pb.Compare(key=key_bytes(unescape(key)), target=code, result=_COMPARE_RESULTS[operator])
         if field == "value":
-            compare.value = expected
+            compare.value = typed_bytes(expected)
         else:
-            setattr(compare, field, parse_int(expected.decode(), 16 if field == "lease" else 10))
+            setattr(compare, field, parse_int(expected, 16 if field == "lease" else 10))
     except ValueError:
         raise _invalid_input(f"invalid txn compare request: {line}") from None
     return compare
@@ -107,7 +119,7 @@ def parse_compare(line: str) -> pb.Compare:
 def parse_request(line: str) -> pb.RequestOp:
     """Parse a request that is written as a command."""
     try:
-        name, *arguments = (word.decode("utf-8", "surrogateescape") for word in split_words(line))
+        name, *arguments = typed_words(line)
     except ValueError as error:
         raise _invalid_input(f"invalid txn request: {line} ({error})") from None
     if not arguments:
@@ -115,7 +127,8 @@ def parse_request(line: str) -> pb.RequestOp:
     if name not in _REQUESTS:
         raise _invalid_input(f"invalid txn request: {line}")
     command, field, build = _REQUESTS[name]
-    params = [param for param in command.params if param.name != "ttl"]  # A transaction cannot grant a lease.
+    # A transaction can neither grant a lease nor look up a time.
+    params = [param for param in command.params if param.name not in ("ttl", "at")]
     parser = Command(name, params=params, callback=build)
     try:
         with parser.make_context(name, arguments, parent=click.get_current_context()) as context:
@@ -124,14 +137,14 @@ def parse_request(line: str) -> pb.RequestOp:
         raise _invalid_input(f"invalid txn request: {line} ({error.format_message()})") from None
 
 
-def _read_list() -> Iterable[str]:
-    """The lines of standard input up to the next empty line."""
-    while line := sys.stdin.buffer.readline().decode("utf-8", "surrogateescape"):
-        if not line.strip():
+def _read_list(lines: InputLines) -> Iterable[str]:
+    """The lines up to the next empty line."""
+    while line := lines.read():
+        if not (line := trimmed(line)):
             return
-        yield line.strip()
+        yield line
     raise _invalid_input("unexpected end of input: each of the three lists must end with an empty line")
 
 
-def _invalid_input(text: str) -> CommandError:
-    return CommandError(text, ExitStatus.INVALID_INPUT)
+def _invalid_input(text: str, hint: str = "") -> CommandError:
+    return CommandError(text, ExitStatus.INVALID_INPUT, hint)

@@ -15,10 +15,12 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from twistedkv.agent.supervisor import KILL_AFTER_S, Program, reaping_orphans
-from twistedkv.cli.arguments import prefix_option, prev_kv_option
+from twistedkv.cli.arguments import prefix_option, prev_kv_option, warn_of_ignored
 from twistedkv.cli.command import Command, arguments_after_dashes, current_settings, prepare_long_run
 from twistedkv.cli.completion import complete_key
+from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, hint
+from twistedkv.cli.kv.lines import typed_line, typed_words
 from twistedkv.cli.output import Fields, Line, UnquotedText, header_fields, pair_fields, pair_lines, quoted, show
 from twistedkv.cli.services.options import signal_group_option
 from twistedkv.cli.session import run_connected
@@ -28,7 +30,6 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.client.transport.refusals import action_of
 from twistedkv.errors import KVError
-from twistedkv.gocompat.words import split_words
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
@@ -75,6 +76,7 @@ def watch(arguments: tuple[str, ...], interactive: bool, **options: Any) -> None
       tkv watch --prefix services/ -- ./reload.sh
     """
     if interactive:
+        warn_of_ignored(arguments, "-i")
         _run_reaping(_watch_interactively)
         return
     request, program, signals_group = parse_watch(arguments, **options)
@@ -112,7 +114,7 @@ def parse_watch(
         raise _usage_error("bad number of arguments (found separator --, but no commands)")
     if keys and given:
         raise _usage_error("bad number of arguments (found conflicting environment key)")
-    keys = keys or [os.fsencode(argument) for argument in given]
+    keys = keys or [key_bytes(argument) for argument in given]
     if not 1 <= len(keys) <= 2:
         raise _usage_error("bad number of arguments")
     key, range_end = keys[0], b"".join(keys[1:])
@@ -133,7 +135,7 @@ def _keys_from_environment() -> list[bytes]:
     )
     if range_end and not key:
         raise _usage_error(f"ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={quoted(range_end)}")
-    return [os.fsencode(bound) for bound in (key, range_end) if bound]
+    return [key_bytes(bound) for bound in (key, range_end) if bound]
 
 
 def _usage_error(text: str) -> CommandError:
@@ -157,7 +159,7 @@ async def _watch_interactively(channel: Channel) -> None:
             if isinstance(line, Exception):
                 raise line
             try:
-                words = [os.fsdecode(word) for word in split_words(line)]
+                words = typed_words(line)
                 if words[:1] == ["watch"]:
                     with parser.make_context("watch", words[1:], parent=click.get_current_context()) as context:
                         request, program, signals_group = parser.invoke(context)
@@ -169,7 +171,8 @@ async def _watch_interactively(channel: Channel) -> None:
                 else:
                     raise ValueError("only watch and progress are supported")
             except (ValueError, CommandError, click.UsageError) as error:
-                click.echo(f"Invalid command {line} ({error})", err=True)
+                reason = error.format_message() if isinstance(error, click.UsageError) else error
+                click.echo(f"Invalid command {line} ({reason})", err=True)
     finally:
         channel.reactor.removeReader(source)
         for watcher in watchers:
@@ -219,7 +222,7 @@ class _StandardInput:
         data = os.read(0, _READ_BYTES)
         *lines, self._rest = (self._rest + data).split(b"\n")
         for line in lines:
-            self._lines.put(os.fsdecode(line))
+            self._lines.put(typed_line(line))
         return None if data else CONNECTION_DONE  # After CONNECTION_DONE, the reactor calls connectionLost().
 
     def connectionLost(self, reason: Failure) -> None:

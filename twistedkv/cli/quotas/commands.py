@@ -12,6 +12,7 @@ from click.shell_completion import CompletionItem
 
 from twistedkv.cli.command import Group, current_settings
 from twistedkv.cli.completion import complete_key, quietly
+from twistedkv.cli.encoding import as_utf_8, key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.output import show
 from twistedkv.cli.quotas.amounts import NONE, parse_count, parse_rate, parse_size
@@ -209,7 +210,7 @@ def _subject_of(arguments: Sequence[str], users: Sequence[str], every_user: bool
             raise _usage_error(text, f"--user after `set` or `remove` names the user with the quota; {_LOGIN}")
         raise _usage_error(text, "write an amount without a space, as in 100MB" if len(arguments) > 1 else "")
     if arguments:
-        return Quota(prefix=os.fsencode(arguments[0]))
+        return Quota(prefix=key_bytes(arguments[0]))
     if every_user:
         return Quota(every_user=True)
     if not users[0]:
@@ -281,7 +282,7 @@ def _options_of(subject: Quota) -> str:
 def _text_of(subject: Quota, *, may_be_login: bool = False) -> str:
     """Describe a quota's subject. With ``may_be_login``, hide what follows a colon, which is probably a password."""
     if subject.HasField("prefix"):
-        return f"the prefix {quoted_name(subject.prefix)}"
+        return f"the prefix {_quoted(subject.prefix)}"
     if subject.every_user:
         return "every user"
     name, colon, _ = subject.user.partition(":")
@@ -332,16 +333,20 @@ async def _prefix_notes(channel: Channel, subject: QuotaSubject) -> list[str]:
 
     prefix = subject.name
     keys = int(next(usage.used for usage in subject.usages if usage.name == "keys"))
-    notes = [] if keys else [f"No key starts with {quoted_name(prefix)} yet."]
+    notes = [] if keys else [f"No key starts with {_quoted(prefix)} yet."]
     with suppress(KVError):  # The quota has been set, so the command must not fail now.
         if not keys:
             plain = prefix.rstrip(b"*")
             for other in filter(None, dict.fromkeys((plain, b"/" + plain, plain.lstrip(b"/")))):
                 if other != prefix and (found := await count(other)):
-                    alternative = f"{quoted_name(other)} has {counted(found, 'key')}"
-                    return [f"No key starts with {quoted_name(prefix)}, but {alternative}."]
+                    alternative = f"{_quoted(other)} has {counted(found, 'key')}"
+                    return [f"No key starts with {_quoted(prefix)}, but {alternative}."]
         elif not prefix.endswith(b"/") and 0 < (below := await count(prefix + b"/")) < keys:
-            return [f"The prefix also covers {counted(keys - below, 'key')} outside {quoted_name(prefix + b'/')}."]
+            return [f"The prefix also covers {counted(keys - below, 'key')} outside {_quoted(prefix + b'/')}."]
     if may_lack_slash(prefix):
         notes.append(slash_advice(prefix))
     return notes
+
+
+def _quoted(prefix: bytes) -> str:
+    return quoted_name(as_utf_8(prefix))

@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from twistedkv.cli.encoding import readable
 from twistedkv.cli.output import show
 from twistedkv.cli.terminal import styled, table_lines
 from twistedkv.keyspace.printable import printable
@@ -87,7 +88,7 @@ def _used_of_limit(usage: QuotaUsage) -> str:
 
 
 def _name(subject: QuotaSubject) -> str:
-    return "every user" if subject.kind is QuotaKind.EVERY_USER else f"{subject.kind.value} {printable(subject.name)}"
+    return "every user" if subject.kind is QuotaKind.EVERY_USER else f"{subject.kind.value} {readable(subject.name)}"
 
 
 def _row(subject: QuotaSubject, usage: QuotaUsage, *, is_first: bool) -> tuple[str, ...]:

@@ -28,6 +28,7 @@ from twistedkv.agent.nodes import DEFAULT_DATACENTER, Node, default_node
 from twistedkv.agent.supervisor import SignalForwarder, run_until
 from twistedkv.agent.supervisor.readiness import notify_ready
 from twistedkv.cli.command import Command, prepare_long_run
+from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.services.listing import reading_instances
@@ -110,7 +111,7 @@ def _retention_s(_: click.Context, __: click.Parameter, seconds: float | None) -
 
 
 def _prefixes(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> tuple[bytes, ...]:
-    prefixes = tuple(map(os.fsencode, texts))
+    prefixes = tuple(map(key_bytes, texts))
     for text, prefix in zip(texts, prefixes, strict=True):
         if not prefix or prefix.startswith(b"/"):
             raise click.BadParameter(f"{text!r} is empty or begins with a slash; use a prefix such as config/")

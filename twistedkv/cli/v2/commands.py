@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Callable
 from contextlib import aclosing
@@ -15,6 +14,7 @@ import click
 from twistedkv.admin.servers import get_cluster_status
 from twistedkv.cli.command import Group, current_settings
 from twistedkv.cli.connections.target import CommandTarget
+from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.review import (
     AGAIN,
@@ -200,7 +200,7 @@ def _path_of(text: str) -> str:
 
 def _without_slash(prefix: str) -> bytes:
     """The prefix of v3 keys. The path that follows begins with a slash."""
-    return os.fsencode(prefix.rstrip("/"))
+    return key_bytes(prefix.rstrip("/"))
 
 
 async def _check_versions(channel: Channel, client: V2Client) -> None:

@@ -59,6 +59,17 @@ class FlagsTests(KeysCase):
         self.finish(self.begin_put(f"session/destroy/{session}"))
         self.assertEqual((self.entry("c/a")["Flags"], self.write(f"c/a?acquire={self.session()}")), (0, False))
 
+    def test_undo_of_an_import_keeps_later_flags(self):
+        for name in "abc":
+            self.write(f"c/{name}?flags=1", b"1")
+        path = Path(self.mktemp())
+        path.write_text(json.dumps([{"key": f"c/{name}", "flags": 2, "value": "MjU="} for name in "ab"]))
+        said = self.run_command("import", str(path), "--yes").stderr
+        self.write("c/b?flags=3", b"25")
+        self.write("c/c?flags=3", b"1")
+        self.tkv("revert", "--yes", *said.partition("tkv revert ")[2].split())
+        self.assertEqual([each["Flags"] for each in self.ask("c/?recurse").json], [1, 3, 3])
+
     def test_import(self):
         """The flags are outside the file's folder, which must neither hide other keys there nor upset --prune."""
         path = Path(self.mktemp())

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import click
 
+from tests.support.clientside.clirunner import Result
 from tests.support.commands.changes import ChangeCase, Terminal
 from twistedkv.cli.keyspace import transfer
 from twistedkv.cli.options import GlobalSettings, cluster_options
@@ -176,6 +177,67 @@ class ImportTests(ImportCase):
             self.tkv("revert", "--yes", *shlex.split(said.partition("tkv revert ")[2]))
             self.assertEqual(self.data(), before)
 
+    def undo(self, said: str) -> Result:
+        return self.run_command("revert", "--yes", *shlex.split(said.partition("tkv revert ")[2]))
+
+    def test_undo_keeps_the_changes_of_others(self) -> None:
+        """The undo restores what an import has created, changed and pruned, and nothing in or outside its folder."""
+        for flags, folder in (([], ""), (["--to=app/", "--prune"], "app/")):
+            for name in ("changed", "pruned", "same"):
+                self.put(folder + name, "old")
+            expected = self.data()
+            file = self.file({"changed": "1", "new": "1", "same": "old"})
+            said = self.run_command("import", file, "--yes", *flags).stderr
+            self.assertNotIn("other changes", said)
+            for key in (f"{folder}same", f"{folder}other", "orders/1"):
+                self.put(key, f"later {folder}")
+                expected[key] = (f"later {folder}", 0)
+            for _ in range(2):  # Repeating it does no harm.
+                self.assertEqual(self.undo(said).return_value, 0)
+                self.assertEqual(self.data(), expected)
+
+    def test_undo_skips_keys_that_were_changed_again(self) -> None:
+        for content in ({"a": "1"}, {"a": "1", "b": "1"}):
+            said = self.run_command("import", self.file(content), "--yes").stderr
+            self.put("a", "later")
+            result = self.undo(said)
+            self.assertEqual((result.return_value, "    a" in result.stderr.splitlines()), (1, True))
+            self.assertEqual(self.data(), {"a": ("later", 0)})
+            self.delete("a")
+
+    def test_undo_of_a_revert_keeps_the_changes_of_others(self) -> None:
+        revision = self.put("a", "1")
+        self.put("a", "2")
+        self.put("b", "2")
+        said = self.run_command("revert", "--prefix", "", f"--to={revision}", "--yes").stderr
+        self.put("c", "3")
+        self.undo(said)
+        self.assertEqual(self.data(), {"a": ("2", 0), "b": ("2", 0), "c": ("3", 0)})
+
+    def test_undo_of_several_transactions(self) -> None:
+        """If others have written between the transactions, a further line names the revisions that are affected."""
+        file = self.file({f"k{number:03}": "x" for number in range(130)})
+        said = self.run_command("import", file, "--yes").stderr
+        self.assertEqual(len(said.splitlines()), 1)
+        self.undo(said)
+        self.assertEqual(self.data(), {})
+        transactions, first = PlanExecutor.transactions, self.put("other", "")
+
+        async def interleaved(executor: PlanExecutor) -> AsyncIterator[None]:
+            async for _ in transactions(executor):
+                self.put("other", str(executor.done))
+                yield
+
+        self.patch(PlanExecutor, "transactions", interleaved)
+        note, _ = self.run_command("import", file, "--yes").stderr.splitlines()
+        self.assertEqual(re.findall(r"\d+", note), [str(first), str(first + 3)])
+
+    def test_invalid_until(self) -> None:
+        self.put("a", "1")
+        revision = self.put("a", "2")
+        for flags in (["--until=2"], ["--until=0"], ["--until="], [f"--until={revision}", "--from-backup=x"]):
+            self.assertEqual(self.refusal("revert", "a", f"--to={revision}", *flags).status, 128)
+
     def test_revert_command_names_the_same_cluster(self) -> None:
         """The printed command that reverts an import names the same cluster."""
         said = self.run_command("--endpoints=http://127.0.0.1:1", "import", self.file({"a": "1"}), "--yes").stderr
@@ -202,3 +264,4 @@ class ImportTests(ImportCase):
         self.patch(PlanExecutor, "transactions", uncertain)
         self.assertRaises(UncertainError, self.run_command, "import", self.file({"a": "1"}), "--yes")
         self.assertIn("tkv revert --to=1 a", said[-1])
+        self.assertIn("other changes", said[-2])

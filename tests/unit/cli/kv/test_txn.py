@@ -32,6 +32,12 @@ class CompareTests(SynchronousTestCase):
                 self.assertEqual(error.status, ExitStatus.INVALID_INPUT)
                 self.assertIn(line, str(error))
 
+    def test_second_condition_is_refused(self) -> None:
+        for rest in ('&& value("b") = "2"', 'or mod("b") > "0"', '; ver("b") = "1"', "||", '"2"', "x"):
+            error = self.assertRaises(CommandError, parse_compare, f'value("a") = "1" {rest}')
+            self.assertEqual(error.status, ExitStatus.INVALID_INPUT)
+            self.assertIn('value("KEY")', error.hint)
+
 
 class RequestTests(SynchronousTestCase):
     def _parse(self, line: str) -> RequestOp:
@@ -59,6 +65,9 @@ class RequestTests(SynchronousTestCase):
             ("get", ExitStatus.INVALID_INPUT),
             ("get key --nonsense", ExitStatus.INVALID_INPUT),
             ("put key value --ttl=5", ExitStatus.INVALID_INPUT),
+            ("get key --at 90m", ExitStatus.INVALID_INPUT),
+            ('del "a z', ExitStatus.INVALID_INPUT),
+            ("put key 'two words", ExitStatus.INVALID_INPUT),
             ("get key --order sideways", ExitStatus.BAD_FEATURE),
             ("del a b c", ExitStatus.BAD_ARGUMENTS),
         ):

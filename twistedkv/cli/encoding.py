@@ -1,0 +1,95 @@
+"""Converts typed text to bytes, and bytes to text for the terminal, in the locale's encoding.
+
+Arguments and lines of standard input keep their bytes, as in etcdctl. Lines are decoded before they are parsed, because
+the second byte of a character in GBK, Big5 or Shift_JIS can be that of a backslash.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+from typing import Final
+
+import click
+
+from twistedkv.keyspace.printable import printable
+
+_HAS_WARNED: Final = "twistedkv.has_warned_of_encoding"
+# Other encodings lack these characters, or give them two columns.
+_ASCII_DRAWING: Final = str.maketrans("─│┌┬┐├┼┤└┴┘█▏░→", "-|+++++++++#|.>")
+
+
+def locale_encoding() -> str:
+    """The encoding of arguments. The locale "C" names none, so it counts as UTF-8."""
+    encoding = sys.getfilesystemencoding()
+    return "utf-8" if encoding == "ascii" else encoding
+
+
+def typed_text(data: bytes) -> str:
+    """Decode input. :func:`typed_bytes` restores it, even if it is invalid."""
+    return data.decode(locale_encoding(), "surrogateescape")
+
+
+def typed_bytes(text: str) -> bytes:
+    """The bytes that the user has typed."""
+    return text.encode(locale_encoding(), "surrogateescape")
+
+
+def key_bytes(text: str) -> bytes:
+    """The bytes of a typed key or prefix. Warns once if programs would spell it with other bytes."""
+    key = typed_bytes(text)
+    if key != text.encode("utf-8", "surrogateescape"):
+        meta = click.get_current_context().meta
+        if not meta.get(_HAS_WARNED):
+            meta[_HAS_WARNED] = True
+            click.echo(
+                f"Warning: the locale's encoding is {locale_encoding()}, so programs that use UTF-8 see another key "
+                "for a name that is not ASCII; to share keys with them, use a terminal and a locale with UTF-8",
+                err=True,
+            )
+    return key
+
+
+def as_utf_8(data: bytes) -> bytes:
+    """A stored key or value for display. It may have come from a program in UTF-8, or from a terminal like this one.
+
+    Some text is valid in both: 状态 in GBK is two rare characters in UTF-8, for which GBK has no code of two bytes.
+    """
+    if locale_encoding() == "utf-8" or data.isascii():
+        return data
+    with suppress(UnicodeDecodeError):
+        text = data.decode()
+        if max(text) >= "\u0800" or len(text.encode(locale_encoding(), "backslashreplace")) <= len(data):
+            return data
+    with suppress(UnicodeDecodeError):
+        return data.decode(locale_encoding()).encode()
+    return data
+
+
+def readable(data: bytes) -> str:
+    """A stored key or value in one line of a table or a message."""
+    return printable(as_utf_8(data))
+
+
+def displayed(text: str) -> str:
+    """``text`` with ASCII in place of the characters that the terminal lacks."""
+    if text.isascii():
+        return text
+    encoding = locale_encoding()
+    if encoding != "utf-8":
+        text = text.translate(_ASCII_DRAWING).replace("…", "…" if "…".encode(encoding, "ignore") else "...")
+    return text.encode(encoding, "backslashreplace").decode(encoding)
+
+
+def columns(text: str) -> int:
+    """How many columns of a terminal ``text`` takes. A Chinese character takes two."""
+    if text.isascii():
+        return len(text)
+    from rich.cells import cell_len  # seldom needed
+
+    return cell_len(text)
+
+
+def padded(text: str, width: int, align: str = "<") -> str:
+    """Fill ``text`` with spaces to ``width`` columns. ``align`` is <, > or ^, as in a format string."""
+    return format(text, f"{align}{max(1, width + len(text) - columns(text))}") if width else text

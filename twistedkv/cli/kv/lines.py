@@ -1,0 +1,68 @@
+"""The lines that ``txn`` and ``watch -i`` read from standard input."""
+
+from __future__ import annotations
+
+import io
+import re
+import string
+from typing import Any, Final
+
+import click
+
+from twistedkv.cli.encoding import locale_encoding, typed_text
+from twistedkv.gocompat.words import from_unclosed_quote, split_words
+
+_OTHER_SPACE: Final = re.compile(r"(?![\0-\x7f])\s")
+
+
+class InputLines:
+    """Reads lines, and knows without blocking whether more have arrived. The writer may keep its pipe open."""
+
+    def __init__(self, stream: Any) -> None:
+        self._stream = stream
+        self._arrived = io.BytesIO()
+
+    def read(self) -> str:
+        """The next line with its line break; empty at the end of the input."""
+        parts = [self._arrived.readline()]
+        while not parts[-1].endswith(b"\n") and (chunk := self._stream.read1()):
+            self._arrived = io.BytesIO(chunk)
+            parts.append(self._arrived.readline())
+        return typed_line(b"".join(parts))
+
+    def has_more(self) -> bool:
+        """Whether other text than white space has arrived, and has not been read."""
+        return bool(self._arrived.getvalue()[self._arrived.tell() :].strip())
+
+
+def trimmed(line: str) -> str:
+    """A line without the white space at its ends. Like etcdctl, know other spaces than ASCII's only in UTF-8."""
+    line = line.strip(string.whitespace)
+    if locale_encoding() != "utf-8":
+        return line
+    text = line.strip(string.whitespace + "".join(_OTHER_SPACE.findall(line)))
+    if text and _OTHER_SPACE.match(line[-1]):
+        click.echo(f"Warning: ignoring the space U+{ord(line[-1]):04X} at the end of a line; quotes keep it", err=True)
+    return text
+
+
+def typed_line(data: bytes) -> str:
+    """Decode a line, without the byte order mark with which a file may begin."""
+    return typed_text(data.removeprefix(b"\xef\xbb\xbf"))
+
+
+def typed_words(line: str) -> list[str]:
+    """Split a line as :func:`split_words` does, and warn where the words are not what they seem to be.
+
+    Raises:
+        ValueError: there is an invalid escape, or a quote that is not closed would have joined words.
+    """
+    words = split_words(line)
+    if rest := from_unclosed_quote(line):
+        if len(split_words(rest)) > 1:
+            raise ValueError(f"the quote {rest[0]} is not closed")
+        click.echo(f"Warning: ignoring the quote {rest[0]}, which is not closed", err=True)
+    if (space := _OTHER_SPACE.search(line)) and len(split_words(_OTHER_SPACE.sub(" x", line))) > len(words):
+        advice = "put the word in quotes, or separate words with ordinary spaces"
+        click.echo(f"Warning: the space U+{ord(space[0]):04X} is a part of its word; {advice}", err=True)
+    return words
