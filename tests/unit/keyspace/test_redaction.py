@@ -20,6 +20,11 @@ class SecretDetectionTests(SynchronousTestCase):
         found = [each for each in (*SECRET_VALUES, *PLAIN_VALUES) if looks_secret(b"a", each.encode())]
         self.assertEqual(found, list(SECRET_VALUES))
 
+    def test_repetitive_in_other_languages(self) -> None:
+        """The time is also linear for fields without a value, and for a long run of accents."""
+        for unit in ('senha:"",', "密码 ", ": ", "\u0301\u0323", "\\u"):
+            self.assertFalse(looks_secret(b"a", (unit * 100_000).encode()))
+
     def test_repetitive(self) -> None:
         """A megabyte of near matches is no secret. In quadratic time, this would exceed the test's timeout."""
         for value in near_secrets():
