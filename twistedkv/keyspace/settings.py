@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Any, Final
 
 from twistedkv.files.lines import toml_problem
-from twistedkv.keyspace.formats import RecordError, Unquoted, Warn
+from twistedkv.keyspace.formats import UNICODE_SPACE, WRONG_INDENTATION, RecordError, Unquoted, Warn
 
 _TOML_TOKEN: Final = re.compile(
     r"""(?P<string> "{3} (?:[^\\]|\\.)*? "{3,5} | '{3} .*? '{3,5} | " (?:[^"\\]|\\.)* " | '[^']*' )
@@ -25,7 +25,7 @@ _INI_STATEMENT: Final = re.compile(r"\[[^][,]+\]\s*(?:[#;].*)?$|[\w.-][\w .\t[\]
 _INI_COMMAND_OPTION: Final = re.compile(r"(?:[^=]* )?-")  # An option of a command, as in "pytest --cov=app".
 _INI_OPEN_VALUE: Final = re.compile(r"[^=:]*[=:]")
 _SWITCH: Final = re.compile(r"[\w.-]+")  # A name without a value, as in my.cnf.
-_PROPERTY_LINE: Final = re.compile(r"^(?:[ \t\f]|\\\n)*(?:[#!].*|(?P<line>(?:[^\\\n]|\\[\s\S])+))", re.MULTILINE)
+PROPERTY_LINE: Final = re.compile(r"^(?:[ \t\f]|\\\n)*(?:[#!].*|(?P<line>(?:[^\\\n]|\\[\s\S])+))", re.MULTILINE)
 _PROPERTY: Final = re.compile(r"(?P<name>(?:[^\\=: \t\f]|\\.)*)[ \t\f]*[=:]?[ \t\f]*(?P<value>.*)")
 _BROKEN_ESCAPE: Final = re.compile(r"(?:[^\\]|\\.)*?\\u(?![0-9A-Fa-f]{4})")
 _PROPERTY_ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t", "f": "\f"}
@@ -85,6 +85,8 @@ def read_ini(text: str, warn: Warn) -> Iterator[dict[str, Any]]:
         name, *values = (part.strip() for part in re.split("[=:]", first, maxsplit=1))
         if not (name if values else _SWITCH.fullmatch(name)):
             raise RecordError(f"invalid INI: line {number}: expected [section] or name = value")
+        if re.match(UNICODE_SPACE, name):  # Spaces without width are not stripped.
+            raise RecordError(f"invalid INI: line {number} {WRONG_INDENTATION}")
         if any(more) and not values:
             raise RecordError(f"invalid INI: line {number}: an indented line follows a name without a value")
         setting = {name: "\n".join([*values, *more]).rstrip()}
@@ -123,16 +125,21 @@ def _ini_statements(text: str, warn: Warn) -> Iterator[tuple[int, list[str]]]:
         yield start, lines
 
 
-def read_properties(text: str) -> Iterator[tuple[str, str]]:
+def read_properties(text: str, warn: Warn = lambda text: None) -> Iterator[tuple[str, str]]:
     """The names and values of a ``.properties`` file. Source: ``java.util.Properties.load``."""
-    for found in _PROPERTY_LINE.finditer(text):
+    number, counted_to = 1, 0
+    for found in PROPERTY_LINE.finditer(text):
+        number, counted_to = number + text.count("\n", counted_to, found.start()), found.start()
         line = re.sub(r"\\\n[ \t\f]*", "", found["line"] or "")
         parts = _PROPERTY.match(line)
         if _BROKEN_ESCAPE.match(line):
-            number = text.count("\n", 0, found.start()) + 1
             raise RecordError(
                 f"invalid properties: line {number}: \\u needs four hex digits; write a backslash as \\\\"
             )
+        if re.match(UNICODE_SPACE, line):
+            if line.strip():
+                raise RecordError(f"invalid properties: line {number} {WRONG_INDENTATION}")
+            warn(f"line {number} looks empty, but has a Unicode space, which becomes the name of a key")
         if parts and line.strip(" \t\f"):
             yield _unescape(parts["name"]), _unescape(parts["value"])
 

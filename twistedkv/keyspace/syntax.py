@@ -15,7 +15,8 @@ from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TextIO
 
 from twistedkv.files.lines import CONTROL_CHARACTER
-from twistedkv.keyspace.formats import RecordError, Unquoted, Warn, explain_failure, refuse_foreign
+from twistedkv.keyspace.decoding import ENCODING_ADVICE, decode_properties
+from twistedkv.keyspace.formats import WRONG_INDENTATION, RecordError, Unquoted, Warn, explain_failure, refuse_foreign
 from twistedkv.keyspace.settings import read_ini, read_properties, read_toml
 
 if TYPE_CHECKING:
@@ -74,9 +75,9 @@ def read_items(file: io.BufferedReader, name: str, warn: Warn) -> Iterator[Parse
     has_sections = _has_sections(path, start)
     is_json = _is_json(path, start)
     refuse_foreign(sample, "" if is_json else path.suffix)
-    may_be_latin_1 = path.suffix == ".properties" and not head.startswith((BOM_UTF8, BOM_UTF16_LE, BOM_UTF16_BE))
+    may_be_latin_1 = path.suffix == ".properties" and encoding != "utf-16"
     try:
-        with _utf_8_or_latin_1(file.read(), warn) if may_be_latin_1 else io.TextIOWrapper(file, encoding) as text:
+        with decode_properties(file.read(), warn) if may_be_latin_1 else io.TextIOWrapper(file, encoding) as text:
             yield from _read_text(text, path, start, warn)
     except RecordError:
         if not (is_json or has_sections or path.suffix in (*_YAML_SUFFIXES, ".toml", ".ini", ".env")):
@@ -101,7 +102,7 @@ def _read_text(text: io.TextIOWrapper, path: PurePath, start: str, warn: Warn) -
         else:
             yield from _read_yaml(text, warn)
     except UnicodeDecodeError:
-        raise RecordError(f"line {_first_line_with(_UNDECODED, text)} is not UTF-8") from None
+        raise RecordError(f"line {_first_line_with(_UNDECODED, text)} is not UTF-8; {ENCODING_ADVICE}") from None
 
 
 def _first_line_with(pattern: re.Pattern[str], text: io.TextIOWrapper) -> int:
@@ -113,16 +114,6 @@ def _first_line_with(pattern: re.Pattern[str], text: io.TextIOWrapper) -> int:
 
 def _is_json(path: PurePath, start: str) -> bool:
     return start.startswith(("[", "{")) and not _has_sections(path, start)
-
-
-def _utf_8_or_latin_1(data: bytes, warn: Warn) -> io.TextIOWrapper:
-    """Decode as UTF-8, or else as Latin-1. Source: ``java.util.PropertyResourceBundle``."""
-    try:
-        data.decode()
-    except UnicodeDecodeError:
-        warn("the file is not UTF-8, so it is read as Latin-1")
-        return io.TextIOWrapper(io.BytesIO(data), "latin-1")
-    return io.TextIOWrapper(io.BytesIO(data), "utf-8")
 
 
 def _has_sections(path: PurePath, start: str) -> bool:
@@ -144,7 +135,7 @@ def _read_settings(text: str, suffix: str, has_sections: bool, warn: Warn) -> di
     if suffix == ".ini":
         return read_ini(text, warn)
     if suffix == ".properties" and not has_sections:
-        return [{name: value} for name, value in read_properties(text)]
+        return [{name: value} for name, value in read_properties(text, warn)]
     if not has_sections:
         try:
             return [{name: value} for name, value in read_variables(text)]
@@ -216,7 +207,7 @@ def _read_yaml(file: io.TextIOWrapper, warn: Warn) -> Iterator[ParsedItem]:
     from yaml import YAMLError
     from yaml.reader import ReaderError
 
-    from twistedkv.keyspace.yamlloader import load_nodes
+    from twistedkv.keyspace.yamlloader import load_nodes, misindented_line
 
     anchors: dict[str, Any] = {}
 
@@ -247,6 +238,8 @@ def _read_yaml(file: io.TextIOWrapper, warn: Warn) -> Iterator[ParsedItem]:
         return content
 
     try:
+        if file.seekable() and (line := misindented_line(file)):
+            raise RecordError(f"line {line} {WRONG_INDENTATION}, or put the text in quotes")
         for root in load_nodes(file):
             if root.kind == "sequence":
                 _check_tag(root)

@@ -8,6 +8,7 @@ from contextlib import aclosing
 from dataclasses import dataclass
 
 from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.keyspace.decoding import transcoded
 from twistedkv.keyspace.formats import Warn
 from twistedkv.keyspace.records import ExportFormat, RecordError, read_records
 from twistedkv.pb.kv_pb2 import KeyValue
@@ -33,12 +34,14 @@ class ImportSource:
     Args:
         old, new: a prefix and its replacement. Keys without the prefix are skipped.
         nested: see :func:`~twistedkv.keyspace.records.read_records`.
+        encoding: the name of the file's text codec. If it is set, the file is read into memory.
     """
 
     name: str
     old: bytes
     new: bytes
     nested: str | None
+    encoding: str | None = None
 
     def records(self, file: io.BufferedReader, warn: Warn) -> Iterator[KeyValue]:
         """The keys to import, under their new names. ``lease`` is 1 if the key had a lease.
@@ -46,6 +49,7 @@ class ImportSource:
         Raises:
             RecordError: the file is invalid.
         """
+        file = transcoded(file.read(), self.encoding) if self.encoding else file
         return read_records(file, self.name, self.nested, warn, self._renamed)
 
     def _renamed(self, name: bytes) -> bytes | None:

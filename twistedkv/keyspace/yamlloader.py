@@ -5,14 +5,22 @@ PyYAML is slow to import, so modules that seldom see YAML import this one only w
 
 from __future__ import annotations
 
+import re
+from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final, Literal, TextIO
 
 import yaml
 
+from twistedkv.keyspace.formats import UNICODE_SPACE
+
 LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # Only libyaml accepts the tabs in JSON.
 
+# Ends before a Unicode space that begins a line, or precedes a name, a list item, a comment or the end of the line.
+_MISINDENTED: Final = re.compile(
+    rf"(?={UNICODE_SPACE})|[ \t-]*(?={UNICODE_SPACE}.*:(\s|$))|[ \t]*(?={UNICODE_SPACE}[\s\u200b]*(-\s|#|-?$))"
+)
 _RESOLVER: Final = yaml.resolver.Resolver()
 _KINDS: Final[dict[type, Any]] = {
     yaml.ScalarEvent: "scalar",
@@ -45,6 +53,23 @@ class YAMLNode:
 def load_nodes(source: str | bytes | TextIO) -> Iterator[YAMLNode]:
     """The root of each document. A syntax error raises YAMLError when the iteration reaches it."""
     return _nodes(yaml.parse(source, LOADER))
+
+
+def misindented_line(file: TextIO) -> int | None:
+    """The first line outside quotes and block scalars that is indented with a Unicode space. Rewinds the file."""
+    lines = (part for line in file for part in line.splitlines())  # YAML also ends a line at U+0085 and U+2028.
+    places = deque((number, found.end()) for number, line in enumerate(lines) if (found := _MISINDENTED.match(line)))
+    file.seek(0)
+    try:
+        for token in yaml.scan(file, LOADER) if places else ():
+            start, end = ((mark.line, mark.column) for mark in (token.start_mark, token.end_mark))
+            while getattr(token, "style", "") and places and start < places[0] < end:
+                places.popleft()
+    except yaml.MarkedYAMLError as error:
+        if places and error.problem_mark and error.problem_mark.line < places[0][0]:
+            places.clear()  # The parser reports the earlier error.
+    file.seek(0)
+    return places[0][0] + 1 if places else None
 
 
 def _nodes(events: Iterator[Any]) -> Iterator[YAMLNode]:

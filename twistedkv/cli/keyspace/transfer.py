@@ -176,10 +176,13 @@ class _ImportMessages(ReviewMessages):
     type=click.Choice(["keys", "values"]),
     help="Turn nested JSON into keys such as db/host, or store it as JSON values.",
 )
+@click.option("--encoding", metavar="NAME", help="Encoding of the file, such as gbk or windows-1252. [default: UTF-8]")
 @live_leases_option
 @show_all_option
 @show_secrets_option
-def import_(file: str, old: str, new: str | None, prune: bool, nested: str | None, **flags: Any) -> ExitStatus:
+def import_(
+    file: str, old: str, new: str | None, prune: bool, nested: str | None, encoding: str | None = None, **flags: Any
+) -> ExitStatus:
     """Import keys from a JSON, YAML, TOML, INI or .env file.
 
     Reads the output of `tkv export`, `etcdctl get -w json` and `consul kv export`, or settings with names and
@@ -215,7 +218,12 @@ def import_(file: str, old: str, new: str | None, prune: bool, nested: str | Non
       tkv import .env --to=/shop/ --prune
       tkv --profile=old export | tkv --profile=new import --yes
     """
-    source = ImportSource(file, os.fsencode(old), os.fsencode(old if new is None else new), nested)
+    try:
+        b"\xff".decode("utf-8" if encoding is None else encoding, "replace")
+    except (LookupError, ValueError):  # Python also has codecs that are not for text files, such as hex and idna.
+        hint = "use a name such as gbk, big5, shift_jis, euc-kr, windows-1251 or latin-1"
+        raise CommandError(f"--encoding: {encoding!r} is not a text encoding", ExitStatus.BAD_ARGUMENTS, hint) from None
+    source = ImportSource(file, os.fsencode(old), os.fsencode(old if new is None else new), nested, encoding)
     is_folder = source.new.endswith((b"/", b":")) and source.new.strip(b"/")  # An unset variable leaves only "/".
     scope = ImportScope(source.new if is_folder else b"", prune)
     if prune and not scope.prefix:

@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 
 from tests.support.commands.changes import ChangeCase, Terminal
+from twistedkv.cli.failures import ExitStatus
 from twistedkv.cli.keyspace import transfer
 from twistedkv.cli.options import GlobalSettings, cluster_options
 from twistedkv.errors import NoLeaderError
@@ -27,6 +28,22 @@ class ImportCase(ChangeCase):
         path = Path(directory.name, name)
         path.write_text(content if isinstance(content, str) else json.dumps(content))
         return str(path)
+
+
+class EncodingTests(ImportCase):
+    def test_file_in_gbk(self) -> None:
+        """Nothing is imported until the encoding is named."""
+        file = self.file("", "shop.properties")
+        Path(file).write_bytes("a=1\ncity=杭州\n".encode("gbk"))
+        refused = self.refusal("import", file, "--yes")
+        self.assertEqual((refused.status, self.data()), (ExitStatus.INVALID_INPUT, {}))
+        self.run_command("import", file, "--yes", "--encoding=GBK")
+        self.assertEqual(self.data()["city"], ("杭州", 0))
+
+    def test_not_a_text_encoding(self) -> None:
+        for name in ("", "klingon", "hex", "rot13", "idna", "punycode", "undefined"):
+            refused = self.refusal("import", self.file({"a": "1"}), "--yes", f"--encoding={name}")
+            self.assertEqual((refused.status, self.data()), (ExitStatus.BAD_ARGUMENTS, {}))
 
 
 class DifferenceTests(ImportCase):
