@@ -32,7 +32,16 @@ def typed_text(data: bytes) -> str:
 
 def typed_bytes(text: str) -> bytes:
     """The bytes that the user has typed."""
-    return text.encode(locale_encoding(), "surrogateescape")
+    try:
+        return text.encode(locale_encoding(), "surrogateescape")
+    except UnicodeEncodeError:  # The C library has decoded the arguments, and knows more characters, such as € in GBK.
+        import ctypes  # noqa: TID251 - the function is in Python's stable ABI, and only reads the string
+
+        encode = ctypes.PYFUNCTYPE(ctypes.c_char_p, ctypes.c_wchar_p, ctypes.c_void_p)
+        data: bytes | None = encode(("Py_EncodeLocale", ctypes.pythonapi))(text, None)
+        if data is None:
+            raise
+        return data
 
 
 def key_bytes(text: str) -> bytes:

@@ -189,7 +189,7 @@ def run(arguments: Sequence[str] | None = None) -> None:
         _end_by(error.number)
     except BrokenPipeError:  # The reader of our output has exited.
         _end_by(getattr(signal, "SIGPIPE", signal.SIGTERM))  # Windows lacks SIGPIPE.
-    except (CommandError, KVError, click.ClickException, OSError) as error:
+    except (CommandError, KVError, click.ClickException, OSError, UnicodeEncodeError) as error:
         # A command that succeeds starts faster without this import.
         from twistedkv.config.redaction import without_secrets
 
@@ -231,7 +231,9 @@ def _invoke(name: str, arguments: Sequence[str], settings: GlobalSettings) -> in
         return ended.exit_code
 
 
-def _text_and_status(error: CommandError | KVError | click.ClickException | OSError) -> tuple[str, int]:
+def _text_and_status(
+    error: CommandError | KVError | click.ClickException | OSError | UnicodeEncodeError,
+) -> tuple[str, int]:
     match error:
         case CommandError():
             return str(error), error.status
@@ -241,6 +243,9 @@ def _text_and_status(error: CommandError | KVError | click.ClickException | OSEr
             return error.text, ExitStatus.ERROR
         case click.ClickException():
             return error.format_message(), ExitStatus.ERROR
+        case UnicodeEncodeError():  # The text is not shown, because it may be a password.
+            problem = f"some text cannot be encoded as {error.encoding}"
+            return f"{problem}; check that the locale has the terminal's encoding", ExitStatus.BAD_ARGUMENTS
         case _:
             return file_error(error), ExitStatus.IO
 

@@ -24,8 +24,8 @@ _GROUPS: Final = (
 _NOT_LATIN_1: Final = re.compile(
     "[\x80-\x84\x86-\x9f]"  # Control characters other than "next line"; windows-1252 has letters and symbols here.
     "|[Â-Å][\xa0-\xbf]"  # Latin letters and symbols in UTF-8.
-    f"|(?=[^\0-\xa0«»]{{2}})(?!{'|'.join(f'[{group}]{{2}}' for group in _GROUPS)}|(.)\\1)"
 )
+_UNUSUAL_PAIR: Final = re.compile(f"(?=[^\0-\xa0«»]{{2}})(?!{'|'.join(f'[{group}]{{2}}' for group in _GROUPS)}|(.)\\1)")
 
 
 def transcoded(data: bytes, encoding: str) -> io.BufferedReader:
@@ -53,10 +53,15 @@ def decode_properties(data: bytes, warn: Warn) -> io.TextIOWrapper:
         line = settings.count("\n", 0, error.start) + 1
         if data.startswith(codecs.BOM_UTF8):
             raise RecordError(f"line {line} is not UTF-8; {ENCODING_ADVICE}") from None
-        if found := _NOT_LATIN_1.search(settings):
-            other = settings.count("\n", 0, found.start()) + 1
+        if other := next((number for number, each in enumerate(settings.split("\n"), 1) if not _is_latin_1(each)), 0):
             problem = f"the file is neither UTF-8 (see line {line}) nor Latin-1 (see line {other})"
             raise RecordError(f"{problem}; {ENCODING_ADVICE}") from None
         warn(f"the file is not UTF-8, so it is read as Latin-1; if that is wrong, {ENCODING_ADVICE}")
         return io.TextIOWrapper(io.BytesIO(data), "latin-1")
     return io.TextIOWrapper(io.BytesIO(data), "utf-8-sig", "surrogateescape")
+
+
+def _is_latin_1(line: str) -> bool:
+    """Whether a line can be Latin-1. A few unusual pairs can, as in a list of accented letters."""
+    others = len(line) - len(line.encode("ascii", "ignore"))
+    return not others or (not _NOT_LATIN_1.search(line) and 5 * len(_UNUSUAL_PAIR.findall(line)) < others)

@@ -92,6 +92,10 @@ class BadInputTests(Case):
             self.assertRegex(ended.stderr, rb"\AError: .*\n(Hint: .*\n)?\Z", line)
         self.assertEqual((self.files(), self.kv.put("a", "")), ({"out": "old"}, revision + 1))
 
+    def test_name_with_invalid_bytes(self) -> None:
+        """A name must be text, unlike a key."""
+        self.assertEqual(self.once("role", "add", "\udcff", status=128), "")
+
     def test_no_permission(self) -> None:
         """A missing permission ends even the commands that outlast an outage, before their program starts."""
         (self.directory / "template").write_text("{{ key('a') }}")

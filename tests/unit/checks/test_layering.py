@@ -27,7 +27,7 @@ ORDER = {
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
     "etcdfiles snapshot core parts backup peersite lease leadership member builder membership diagnosis tasks",
     "twistedkv.app": "hints tree freeports data+platform+pki+repair+restore member service process",
-    "twistedkv.cli": "options command failures output terminal arguments files signals memberoptions manual "
+    "twistedkv.cli": "options encoding command failures output terminal arguments files signals memberoptions manual "
     "session+connections+completion+keyspace+kv+services+quotas+v2+diagnosis+admin membership curl",
     "twistedkv.app.pki": "files cluster",
     "twistedkv.app.pki.files": "clockrange signing crosssigning directory authority issuing options clock",

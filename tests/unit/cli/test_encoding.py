@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import locale
 import shlex
 import sys
 import unicodedata
@@ -127,6 +128,11 @@ class InputTests(LocaleCase):
         for self.encoding in ("utf-8", "ascii", "gbk", "iso8859-1"):
             result = self.run_command("txn", stdin=io.BytesIO(b'\nput "\\u5f00\\xff" \xff\x80\n\n\n'))
             self.assertEqual((self.take(), result.stderr), ({"开".encode() + b"\xff": b"\xff\x80"}, ""))
+
+    def test_character_that_only_the_c_library_knows(self) -> None:
+        """Python decodes arguments with the C library, whose GBK has the euro sign."""
+        self.encoding = "gbk"
+        self.assertEqual(typed_bytes("5 €"), "5 €".encode(locale.getpreferredencoding()))
 
     def test_one_warning_for_names_that_programs_spell_differently(self) -> None:
         for self.encoding, key, count in (

@@ -46,6 +46,7 @@ class PropertiesTests(ImportCase):
         for value in (
             *("Größe", "äöüÄÖÜß", "«\xa0Été créé\xa0»\xa0:", "CAFÉ\xa0! thé", "AÇÃO, ações", "¡¿Él?!", "hääyö", "æøå"),
             *("Þú þýðir óþægilegt", "±½°C", "§§ 3", "£½", "W/(m²·K)", "Café®", "»Gruß«"),
+            *("äöüßéèêàçñ", "àáâãäåæçèéêëìíîï"),
         ):
             self.assertEqual(self.read(f"a={value}".encode("latin-1")), {"a": value})
             self.assertIn("--encoding", self.warnings[0])

@@ -87,10 +87,10 @@ def _prefix_grants(text: str, encode: Callable[[str], bytes]) -> Iterator[TeamGr
         yield TeamGrant(f"{RESTARTS}{group_of(text)}{end}".encode(), "rolling restarts of tkv run")
 
 
-def grant_lines(grants: Iterable[TeamGrant]) -> list[str]:
+def grant_lines(grants: Iterable[TeamGrant], key_text: Callable[[bytes], str] = printable) -> list[str]:
     """An indented table of the permissions."""
     from rich.cells import cell_len, set_cell_size  # slow to import
 
-    rows = [(Permission.Type.Name(grant.kind).lower(), printable(grant.prefix), grant.purpose) for grant in grants]
+    rows = [(Permission.Type.Name(grant.kind).lower(), key_text(grant.prefix), grant.purpose) for grant in grants]
     width = max(cell_len(prefix) for _, prefix, _ in rows)
     return [f"  {kind:9}  {set_cell_size(prefix, width)}  {purpose}" for kind, prefix, purpose in rows]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import os
 import shlex
 import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -16,6 +15,7 @@ import click
 
 from twistedkv.cli.arguments import revision_option
 from twistedkv.cli.command import Command
+from twistedkv.cli.encoding import key_bytes, readable
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.files import STREAM, open_output, seekable_input
 from twistedkv.cli.keyspace.preview import omitted_names
@@ -39,7 +39,6 @@ from twistedkv.keyspace.consulkeys import ATTRIBUTES
 from twistedkv.keyspace.plans.kinds import ImportScope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
 from twistedkv.keyspace.prefixes import PrefixOverlap
-from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.records import ExportFormat, RecordError, json_format, yaml_format
 from twistedkv.keyspace.syntax import CHUNK
 from twistedkv.keyspace.transfer import ImportSource, export_keys
@@ -84,7 +83,7 @@ def export(prefix: str, output: str, as_yaml: bool | None, revision: int, time: 
     try:
         with open_output(output) as file:
             count, leased, at = run_connected(
-                lambda channel: _write_all(channel, os.fsencode(prefix), revision, time, export_format, file)
+                lambda channel: _write_all(channel, key_bytes(prefix), revision, time, export_format, file)
             )
     except BrokenPipeError:  # The reader of standard output has exited.
         raise
@@ -143,7 +142,7 @@ class _ImportMessages(ReviewMessages):
         yield from super().warnings(plan)
         for folder, kept in islice(plan.kept.items(), MAX_NAMED):
             advice = self._advice(plan, folder)
-            yield f"Warning: the file lacks {counted(kept.count, 'key')} stored below {printable(folder)}. {advice}"
+            yield f"Warning: the file lacks {counted(kept.count, 'key')} stored below {readable(folder)}. {advice}"
             yield from omitted_names(kept)
         if len(plan.kept) > MAX_NAMED:
             yield f"Warning: the same applies to another {len(plan.kept) - MAX_NAMED:,} folders."
@@ -154,8 +153,8 @@ class _ImportMessages(ReviewMessages):
             return "The import deletes nothing."
         if folder == self._prefix:
             return "To delete such keys, add --prune."
-        options = [f"--from={printable(old + folder.removeprefix(new))}"]
-        options += [f"--to={printable(folder)}"] if old != new else []
+        options = [f"--from={readable(old + folder.removeprefix(new))}"]
+        options += [f"--to={readable(folder)}"] if old != new else []
         return f"To delete such keys, import only that folder, with {shlex.join(options)} --prune."
 
 
@@ -223,7 +222,7 @@ def import_(
     except (LookupError, ValueError):  # Python also has codecs that are not for text files, such as hex and idna.
         hint = "use a name such as gbk, big5, shift_jis, euc-kr, windows-1251 or latin-1"
         raise CommandError(f"--encoding: {encoding!r} is not a text encoding", ExitStatus.BAD_ARGUMENTS, hint) from None
-    source = ImportSource(file, os.fsencode(old), os.fsencode(old if new is None else new), nested, encoding)
+    source = ImportSource(file, key_bytes(old), key_bytes(old if new is None else new), nested, encoding)
     is_folder = source.new.endswith((b"/", b":")) and source.new.strip(b"/")  # An unset variable leaves only "/".
     scope = ImportScope(source.new if is_folder else b"", prune)
     if prune and not scope.prefix:

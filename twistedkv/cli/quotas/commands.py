@@ -302,7 +302,8 @@ def _show_removal(subject: Quota, notes: Sequence[str]) -> None:
 
 def _sentence(subject: QuotaSubject) -> str:
     limits = _listed([_amount(usage, usage.limit or 0) for usage in subject.limited], "and")
-    text = f"{subject.text[0].upper()}{subject.text[1:]} is limited to {limits}."
+    name = f"the prefix {_quoted(subject.name)}" if subject.kind is QuotaKind.PREFIX else subject.text
+    text = f"{name[0].upper()}{name[1:]} is limited to {limits}."
     return f"{text} The quota only warns." if subject.warn else text
 
 

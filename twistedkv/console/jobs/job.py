@@ -125,7 +125,8 @@ class PlanJob:
         reason = self.problem or "the user has stopped it"
         return (
             f"The {name}{place} was cut off after {self.done:,} of {self.count:,} keys: {reason}. "
-            f"Repeat it, or use `tkv revert` to return to revision {self.revision_before}."
+            f"Repeat it, or use `tkv revert` to return to revision {self.revision_before}, "
+            "which also reverts later changes."
         )
 
     async def _run(self, executor: PlanExecutor, on_ended: Callable[[PlanJob], None]) -> None:

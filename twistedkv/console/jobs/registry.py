@@ -35,7 +35,7 @@ class JobGoneError(KVError):
     """The job is not among the session's latest."""
 
     code = Code.NOT_FOUND
-    text = "the console no longer remembers this change; to undo it, revert its folder to an earlier time"
+    text = "the console no longer remembers this change; to undo it and all later ones, revert its folder"
 
 
 class UndoneError(KVError):
