@@ -7,18 +7,29 @@ command names may be abbreviated.
 from __future__ import annotations
 
 import importlib
+import os
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from inspect import cleandoc
 from typing import Any, Final, NamedTuple
 
 import click
 from click.shell_completion import CompletionItem
 
-from twistedkv.cli.options import GLOBAL_OPTIONS, GlobalSettings
+from twistedkv.cli.options import FORMATS, GLOBAL_OPTIONS, GlobalSettings
 
 PROGRAM_NAMES: Final = ("twistedkvctl", "tkv")
 
 _AFTER_DASHES: Final = "twistedkv.after_dashes"
+# These are not dashes in Unicode: minus signs, the hyphen bullet, a line, and what a Japanese keyboard types for "-".
+_LIKE_DASHES: Final = "\u2212\u02d7\u2043\u2500\u30fc"
+# The option to suggest for each option of other programs, such as etcdctl for the v2 API.
+_FOREIGN_OPTIONS: Final = {
+    "--recursive": "--prefix",
+    "--ca-file": "--cacert",
+    "--port": "--endpoints",
+    **dict.fromkeys(("--database", "--backend", "--db"), "--storage"),
+}
 
 
 class Command(click.Command):
@@ -38,7 +49,45 @@ class Command(click.Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         at = args.index("--") if "--" in args else len(args)
         ctx.meta[_AFTER_DASHES] = args[at + 1 :] if "--" in args else None
-        return super().parse_args(ctx, [*self._normalize(args[:at]), *args[at:]])
+        return self._parse(ctx, args[:at], args[at:])
+
+    def _parse(self, ctx: click.Context, own: list[str], rest: list[str]) -> list[str]:
+        """Let click parse the words that may be this command's options, followed by the ``rest``."""
+        self._refuse_pasted_options(ctx, own)
+        try:
+            return super().parse_args(ctx, [*self._normalize(own), *rest])
+        except click.NoSuchOption as error:
+            meant = _FOREIGN_OPTIONS.get(error.option_name)
+            if meant in self._options(ctx):
+                raise click.UsageError(f"{error.message} Did you mean {meant!r}?", ctx) from None
+            raise click.UsageError(error.format_message() + self._advice_on_dashes(ctx), ctx) from None
+
+    def _options(self, ctx: click.Context) -> dict[str, click.Option]:
+        options = [param for param in self.get_params(ctx) if isinstance(param, click.Option)]
+        return {name: option for option in options for name in (*option.opts, *option.secondary_opts)}
+
+    def _refuse_pasted_options(self, ctx: click.Context, args: Sequence[str]) -> None:
+        """Refuse an option with a typographic dash. As the end of a range, it would make ``del`` delete most keys."""
+        if ctx.resilient_parsing or all(map(str.isascii, args)):
+            return
+        options, words = self._options(ctx), iter(args)
+        metavars = iter(" ".join(self.collect_usage_pieces(ctx)).split()[1:])
+        for word in words:
+            if word in options and not options[word].is_flag:
+                next(words, None)  # An option's value may be any text.
+            elif (meant := _pasted_option(word)) in options:
+                text = f"The option {meant} has a typographic dash. Type it again with ASCII hyphens."
+                raise click.UsageError(text + self._advice_on_dashes(ctx), ctx)
+            elif not word.startswith("-") and next(metavars, "") == "[PROGRAM":
+                return  # The remaining words are the arguments of the program, which `lock` takes without "--".
+
+    def _advice_on_dashes(self, ctx: click.Context) -> str:
+        """The end of a message about a word that looks like an option, but may be meant as an argument."""
+        usage = " ".join(self.collect_usage_pieces(ctx)[1:])
+        if "PROGRAM" in usage:
+            return ' Write "--" before a program with options.'
+        takes_arguments = usage and not isinstance(self, click.Group)
+        return ' If it is an argument, write "--" before it, after all options.' if takes_arguments else ""
 
     def _normalize(self, args: Sequence[str]) -> list[str]:
         """Rewrite the notations that click does not accept: ``--flag=true``, ``--flag=false`` and ``-w=json``."""
@@ -76,7 +125,7 @@ class Group(Command, click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         own, rest = self._split_options(ctx, args)
-        args = click.Group.parse_args(self, ctx, [*self._normalize(own), *rest])
+        args = self._parse(ctx, own, rest)
         if not rest and not ctx.resilient_parsing:
             click.echo(ctx.get_help())
             ctx.exit()
@@ -87,7 +136,10 @@ class Group(Command, click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = self._full_name(ctx, args[0])
         if name is None and not ctx.resilient_parsing:
-            raise click.UsageError(f"No such command {args[0]!r}.{self._suggestion(ctx, args[0])}", ctx)
+            self._refuse_pasted_options(ctx, args[:2])  # The first word may be the value of the second.
+            meant = _pasted_option(args[0])  # This may be an option of a subcommand.
+            advice = f" If it is the option {meant}, use ASCII hyphens." if meant else self._suggestion(ctx, args[0])
+            raise click.UsageError(f"No such command {args[0]!r}.{advice}", ctx)
         return super().resolve_command(ctx, [name or args[0], *args[1:]])
 
     def _full_name(self, ctx: click.Context, typed: str) -> str | None:
@@ -135,7 +187,7 @@ class Group(Command, click.Group):
 
         ``is_value`` tells whether a word after an unknown option is its value.
         """
-        known = {name: param for param in self.get_params(ctx) for name in (*param.opts, *param.secondary_opts)}
+        known = self._options(ctx)
         own: list[str] = []
         others: list[str] = []
         at = 0
@@ -152,6 +204,21 @@ class Group(Command, click.Group):
             (others if option is None else own).extend(args[at:end])
             at = end
         return own, others, list(args[at:])
+
+
+def _pasted_option(word: str) -> str:
+    """The name of the option that a word would be with ASCII hyphens and letters; "" if that changes nothing."""
+    import unicodedata  # seldom needed
+
+    with suppress(UnicodeError):
+        word = os.fsencode(word).decode()  # A script may be in UTF-8 although the locale is not.
+    typed = word.partition("=")[0]
+    plain = unicodedata.normalize("NFKC", typed).partition("=")[0].rstrip()
+    plain = "".join("-" if unicodedata.category(char) == "Pd" or char in _LIKE_DASHES else char for char in plain)
+    if typed.isascii() or not plain.startswith("-"):
+        return ""
+    name = plain.lstrip("-")
+    return f"-{name[0]}" if len(name) == 1 or name in [f"w{form}" for form in FORMATS] else f"--{name}"
 
 
 def arguments_after_dashes() -> list[str] | None:

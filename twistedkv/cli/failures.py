@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
@@ -16,6 +17,7 @@ from twistedkv.errors import (
     UNKNOWN_AUTHORITY,
     AuthFailedError,
     DowngradeTargetError,
+    LeaseNotFoundError,
     NoLeaderError,
     NoSpaceError,
     NotServingError,
@@ -42,6 +44,27 @@ def as_command_error(*kinds: type[Exception], text: str = "{}", status: int = Ex
         yield
     except kinds as error:
         raise CommandError(text.format(error), status) from error
+
+
+def lease_id_hint(*texts: str) -> str:
+    """The hint for the first of these lease IDs that may be decimal, as ``-w json`` prints it, or ""."""
+    for text in texts:
+        if re.fullmatch(r"[1-9][0-9]{1,18}", text) and int(text) < 2**63:
+            return f"lease IDs are hexadecimal; if {text} is decimal, as in JSON output, write {int(text):016x}"
+    return ""
+
+
+@contextmanager
+def with_lease_id_hint(*texts: str) -> Iterator[None]:
+    """Add :func:`lease_id_hint` to the block's error if a lease is not found. The text and status stay the same."""
+    try:
+        yield
+    except LeaseNotFoundError as error:
+        raise CommandError(error.text, hint=lease_id_hint(*texts)) from error
+    except CommandError as error:
+        if isinstance(error.__cause__, LeaseNotFoundError):
+            error.hint = lease_id_hint(*texts)
+        raise
 
 
 def hint(text: str, settings: GlobalSettings, action: str = "") -> str:
@@ -100,6 +123,8 @@ def hint(text: str, settings: GlobalSettings, action: str = "") -> str:
             "the target must be one minor version below the StorageVersion in `tkv endpoint status -w "
             "fields`, which falls a few seconds after a downgrade is enabled"
         )
+    if text.startswith("bad lease ID"):
+        return lease_id_hint(*re.findall(r'parsing "(.*)"', text))
     if "strconv.ParseUint" in text:  # etcdctl prints this text.
         return "`tkv member list` shows the IDs of the members; one that has not started has no name yet"
     if text == BAD_FORMAT:

@@ -84,6 +84,7 @@ def read_file(options: Options, file_name: str) -> dict[str, str]:
     except tomllib.TOMLDecodeError as error:
         found, unit = dict(_flat(_yaml(text, file_name, error))), "ns"
     texts, former, unknown = {}, [], []
+    keys = (*options, *_FLAGS) if unit else options  # Only YAML has groups.
     unused = [key for key, value in found.items() if key in _NO_EFFECT and value]
     for key, value in found.items():
         name = _FLAGS.get(key, key)
@@ -97,7 +98,7 @@ def read_file(options: Options, file_name: str) -> dict[str, str]:
                     _typed(value, options[name]) if unit else value, options[name], unit, f"{key} in {file_name}"
                 )
         elif key not in _NO_EFFECT and (value is not None or key not in _GROUPS):
-            unknown.append(f"unknown key {key!r} in {file_name}{nearest((*options, *_FLAGS), key, '')}")
+            unknown.append(f"unknown key {key!r} in {file_name}{nearest(keys, key, '')}")
     if unknown:
         raise ConfigError("; ".join(unknown))
     if unused:

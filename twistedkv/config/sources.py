@@ -7,7 +7,7 @@ A flag overrides an environment variable, which overrides the file. Of the varia
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
 from typing import Any, NamedTuple
@@ -21,6 +21,13 @@ from twistedkv.files.home import expand_home
 ENVIRONMENT_PREFIXES = ("TWISTEDKV_", "ETCD_")  # The prefixes, in order of precedence.
 DEFAULT_PREFIX = "TWISTEDKV_DEFAULT_"  # These variables are for container images. All other sources override them.
 FILE_FLAGS = ("config-file", "config")  # The first of these flags is etcd's.
+
+# The options to suggest for names that other servers use.
+_FOREIGN_NAMES = {
+    **dict.fromkeys(("database", "database-url", "db", "db-url", "backend"), ("storage",)),
+    **dict.fromkeys(("port", "listen-port", "client-port", "peer-port"), ("listen-client-urls", "listen-peer-urls")),
+    **dict.fromkeys(("ca-file", "cacert"), ("trusted-ca-file",)),
+}
 
 _log = Logger()
 
@@ -92,7 +99,9 @@ def gather(
         layers.append({name: RawSetting(environment[var], var) for name, var in variables.items() if var in unknown})
         unknown.difference_update(variables.values())
     for variable in sorted(unknown):
-        _log.warn("unrecognized environment variable {variable}", variable=variable)
+        prefix = next(prefix for prefix in (DEFAULT_PREFIX, *ENVIRONMENT_PREFIXES) if variable.startswith(prefix))
+        advice = nearest([name.upper().replace("-", "_") for name in names], variable.removeprefix(prefix), prefix)
+        _log.warn("unrecognized environment variable {variable}{advice}", variable=variable, advice=advice)
     file_name = next((layer[flag].text for layer in layers for flag in FILE_FLAGS if flag in layer), "")
     if file_name := expand_home(file_name):
         texts = read_file(names, file_name)
@@ -103,11 +112,11 @@ def gather(
     return settings
 
 
-def parse_flags(options: Options, arguments: Sequence[str]) -> dict[str, str]:
+def parse_flags(options: Options, arguments: Sequence[str], runner_flags: Collection[str] = ()) -> dict[str, str]:
     """Values by flag name, without dashes. If a flag is repeated, the last value counts.
 
     The syntax is that of Go's ``flag`` package: one dash or two, ``--flag=value`` or ``--flag value``; a boolean
-    flag without a value is true.
+    flag without a value is true. ``runner_flags`` are those of twistd or twist, and only improve the error.
 
     Raises:
         ConfigError: a flag is unknown or has no value, or an argument is not a flag.
@@ -125,6 +134,8 @@ def parse_flags(options: Options, arguments: Sequence[str]) -> dict[str, str]:
         dashes = 2 if argument.startswith("--") else 1
         flag, equals, text = argument[dashes:].partition("=")
         if problem := _if_unknown(names, flag, argument[:dashes]):
+            if flag in runner_flags:
+                problem = f"{argument[:dashes]}{flag} is an option of Twisted: put it before the word twistedkv"
             raise ConfigError(problem)
         if not equals:
             if flag in names and names[flag].kind is BOOL:
@@ -171,8 +182,10 @@ def _with_home(kind: ValueType[Any], text: str) -> str:
 
 def nearest(options: Iterable[str], name: str, dashes: str) -> str:
     """The end of a message about an unknown ``name``: a suggestion of the most similar option, if there is one."""
-    found = get_close_matches(name, options, n=1)
-    return f": did you mean {dashes}{found[0]}?" if found else ""
+    by_flag = {option.lower().replace("_", "-"): option for option in options}
+    meant = [by_flag[flag] for flag in _FOREIGN_NAMES.get(name.lower().replace("_", "-"), ()) if flag in by_flag]
+    found = meant or get_close_matches(name, by_flag.values(), n=1)
+    return f": did you mean {' or '.join(dashes + option for option in found)}?" if found else ""
 
 
 def one_line(text: object) -> str:

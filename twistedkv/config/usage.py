@@ -50,7 +50,7 @@ class MemberOptions(usage.Options):
             sys.stderr.write("twistedkv: the server does not run on Windows; run it in WSL, or on Linux\n")
             raise SystemExit(USAGE_STATUS)
         try:
-            self.config = load_config(parse_flags(KNOWN, arguments), os.environ)
+            self.config = load_config(parse_flags(KNOWN, arguments, getattr(self.parent, "synonyms", ())), os.environ)
         except ConfigError as error:
             sys.stderr.write(f"twistedkv: {error}\n")
             raise SystemExit(USAGE_STATUS) from error

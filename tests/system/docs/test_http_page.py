@@ -142,9 +142,10 @@ class CommandTests(_PageCase):
         ((poll, log, shown),) = polls
         self.assertEqual(poll.wait(HANG_S), 0, log.read_text())
         self.assertTrue(_is_shown(log.read_text(), shown), log.read_text())
-        (program,) = python_examples("http.md")
-        (self.directory / "program.py").write_text(self.localized(program))
-        self.check(f"{_OTHER_CA} python program.py", *(f"{line}\n" for line in announced(program)))
+        with_requests, with_httpx = python_examples("http.md")
+        for program in (with_requests, with_httpx):
+            (self.directory / "program.py").write_text(self.localized(program))
+            self.check(f"{_OTHER_CA} python program.py", *(f"{line}\n" for line in announced(program)))
         readme = blocks((ROOT / "README.md").read_text())
         (with_curl,) = (block for block in readme if "$ curl" in block.code)
         self.connect().put("greeting", "hello")

@@ -128,6 +128,116 @@ class OrderTests(SynchronousTestCase):
         self.compare(dict.fromkeys((*lines, "--prefix a gett del", "--limit=1 -- get a"), "status 2"))
 
 
+def _parsed(line: str, **settings: bool) -> click.Context:
+    """Parse a command line of tkv without running the command."""
+    name, *words = line.split()
+    command = main.get_command(click.Context(main), name)
+    assert command is not None
+    return command.make_context(name, words, **settings)
+
+
+class PastedOptionTests(SynchronousTestCase):
+    def assert_refused(self, line: str, option: str) -> None:
+        result = CliRunner().invoke(root, line.split(" "))
+        self.assertEqual(result.exit_code, 2, line)
+        self.assertRegex(result.output.partition("Error:")[2], f" {option}[ ,]", line)
+
+    def test_every_dash(self) -> None:
+        """An option with typographic dashes is refused, and the error shows it with hyphens."""
+        for dash in "\u2010\u2011\u2012\u2013\u2014\u2015\u2212\uff0d\ufe58\ufe63\u30fc\uff70":
+            for form, option in {
+                "del a ~prefix": "--prefix",
+                "del ~~prefix a": "--prefix",
+                "del a -~prefix": "--prefix",
+                "del a ~-prefix=true": "--prefix",
+                "del a ~prefix\u00a0": "--prefix",
+                "del a ~~\uff50refix": "--prefix",
+                "get a ~keys~only": "--keys-only",
+                "get a --keys~only": "--keys-only",
+                "get a --prefix ~limit\uff1d1": "--limit",
+                "del a ~w json": "-w",
+                "del a ~wjson": "-w",
+                "del a ~no~auto~sync": "--no-auto-sync",
+                "del a ~help": "--help",
+                "~prefix del a": "--prefix",
+                "-~prefix del a": "--prefix",
+                "~endpoints=x del a": "--endpoints",
+                "-~endpoints x del a": "--endpoints",
+                "snapshot ~data-dir r restore f": "--data-dir",
+            }.items():
+                self.assert_refused(form.replace("~", dash), option)
+
+    def test_every_option_of_every_command(self) -> None:
+        """No command takes one of its options for an argument."""
+        for path, command in _commands(main, click.Context(main), ()):
+            for name in (name for param in command.params if isinstance(param, click.Option) for name in param.opts):
+                words = ["\u2013" + name.lstrip("-")]
+                error = self.assertRaises(click.UsageError, command.make_context, path[-1], words)
+                self.assertIn(f" {name} ", error.format_message())
+
+    def test_bytes_of_another_locale(self) -> None:
+        """A dash in UTF-8 is recognized even if the locale could not decode it."""
+        self.assert_refused("del a \udce2\udc80\udc93prefix", "--prefix")
+
+    def test_password_is_not_shown(self) -> None:
+        """The error does not repeat the option's value."""
+        for line in ("\u2013password=secret get a", "get a \u2013password=secret"):
+            self.assertNotIn("secret", CliRunner().invoke(root, line.split()).output)
+
+    def test_other_words_are_kept(self) -> None:
+        """Words that spell no option, values of options, and words after ``--`` stay as they are."""
+        for word in ("\u2014hello", "\u20135", "\u2014", "\u2013world", "\u2013limit", "pre\u2013fix"):
+            self.assertEqual(_outcome(f"del a {word}"), f"del prefix=False a {word}")
+        self.assertEqual(_outcome("del -- \u2013prefix"), "del prefix=False \u2013prefix")
+        for line in (
+            "snapshot restore --data-dir \u2013hex f",
+            "snapshot restore --data-dir=\u2013hex f",
+            "--data-dir \u2013hex snapshot restore f",
+        ):
+            self.assertEqual(_outcome(line), "restore data_dir=\u2013hex f")
+
+    def test_arguments_of_programs_are_kept(self) -> None:
+        """The arguments of a program are not options of tkv, even without ``--``."""
+        for line in (
+            "lock a echo",
+            "lock --ttl 5 a echo b",
+            "lock a -- echo",
+            "watch a -- echo",
+            "run --env=a/ -- a",
+            "curl",
+        ):
+            self.assertIn("\u2013debug", str(_parsed(f"{line} \u2013debug").params))
+        self.assertRaises(click.UsageError, _parsed, "lock --ttl 5 a \u2013no-wait echo")
+
+    def test_completion(self) -> None:
+        """The shell can complete a line that has such an option."""
+        self.assertIn("a", _parsed("del a \u2013prefix", resilient_parsing=True).params["arguments"])
+
+
+class UnknownOptionTests(SynchronousTestCase):
+    def refusal(self, line: str) -> str:
+        return str(self.assertRaises(click.UsageError, _parsed, line).format_message())
+
+    def test_argument_with_a_dash(self) -> None:
+        """The error mentions ``--`` if the command takes arguments."""
+        for line in ("put retries -1", "put a -0.5", "put a -abc", "put a --abc", "get -1", "lock a ls -l"):
+            self.assertIn('"--"', self.refusal(line))
+        for line in ("version -1", "lease -1"):
+            self.assertNotIn('"--"', self.refusal(line))
+
+    def test_options_of_other_programs(self) -> None:
+        """The error suggests our name for an option, but only if the command has it."""
+        for line, meant in {
+            "del a --recursive": "--prefix",
+            "get a --ca-file=x": "--cacert",
+            "lease --ca-file=x": "--cacert",
+            "get a --port 1": "--endpoints",
+            "setup --db x": "--storage",
+        }.items():
+            self.assertIn(meant, self.refusal(line))
+        self.assertNotIn("--prefix", self.refusal("put a b --recursive"))
+
+
 class NameTests(SynchronousTestCase):
     def run_main(self, *arguments: str) -> Result:
         return CliRunner().invoke(main, arguments)

@@ -12,6 +12,7 @@ from ssl import PROTOCOL_TLS_SERVER, SSLContext
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.logger import LogLevel
+from twisted.scripts.twistd import ServerOptions
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
@@ -509,8 +510,42 @@ class SourceTests(_Case):
         """Unknown variables with our prefix are logged and ignored, as in etcd; an empty variable counts as unset."""
         load_config({}, {"TWISTEDKV_NMAE": "a", "TWISTEDKV_NAME": "", "NAME": "b", "ETCD_PORT": "tcp://10.0.0.1"})
         self.assertEqual(
-            self.events, [f"unrecognized environment variable {name}" for name in ("ETCD_PORT", "TWISTEDKV_NMAE")]
+            self.events,
+            [
+                "unrecognized environment variable ETCD_PORT: "
+                "did you mean ETCD_LISTEN_CLIENT_URLS or ETCD_LISTEN_PEER_URLS?",
+                "unrecognized environment variable TWISTEDKV_NMAE: did you mean TWISTEDKV_NAME?",
+            ],
         )
+
+    def test_names_of_other_servers(self) -> None:
+        """The usual names for a database and a port lead to our options, as a flag, a key and a variable."""
+        file = Path(self.mktemp())
+        for name, meant in {
+            **dict.fromkeys(("database", "backend", "db"), "storage"),
+            "port": "listen-client-urls",
+            "ca-file": "trusted-ca-file",
+        }.items():
+            self.assertIn(f"--{meant}", str(self.assertRaises(ConfigError, parse_flags, OPTIONS, [f"--{name}=x"])))
+            for line in (f'{name} = "x"', f"{name}: x"):
+                file.write_text(line)
+                self.assertIn(f" {meant}", self.refusal(config_file=str(file)))
+            for prefix in ("TWISTEDKV_", "TWISTEDKV_DEFAULT_"):
+                load_config({}, {prefix + name.upper().replace("-", "_"): "x"})
+                self.assertIn(prefix + meant.upper().replace("-", "_"), self.events[-1])
+
+    def test_toml_gets_no_suggestion_from_yaml(self) -> None:
+        """The groups of etcd's YAML are not suggested for TOML, which has none."""
+        file = Path(self.mktemp())
+        file.write_text('[client-transport-security]\ncert-file = "a"')
+        self.assertNotIn("client-transport-security.", self.refusal(config_file=str(file)))
+
+    def test_suggested_intervals_are_accepted(self) -> None:
+        """Each example in the error for an invalid duration is valid for the option with the highest minimum."""
+        examples = re.findall(r"\b[0-9]\w+", self.refusal(backup_every="often"))
+        self.assertTrue(examples)
+        for example in examples:
+            self.load(backup_every=example)
 
     def test_variables_of_etcd(self) -> None:
         """etcd's variables count, but ours override them."""
@@ -565,6 +600,16 @@ class TwistdOptionsTests(_Case):
     def test_mistake_is_one_line_and_status_2(self) -> None:
         """An invalid option is reported in one line on standard error, and the exit status is 2."""
         self.assertEqual(self.end("--nonsense"), (2, "", "twistedkv: unknown option --nonsense\n"))
+
+    def test_option_of_twistd(self) -> None:
+        """The error for one of twistd's options after the plugin's name says where it belongs."""
+        options = MemberOptions()
+        options.parent = ServerOptions()
+        for argument in ("--nodaemon", "-n", "--pidfile=a", "--logfile", "--uid", "--reactor=poll"):
+            self.assertEqual(self.assertRaises(SystemExit, options.parseOptions, [argument]).code, 2)
+            self.assertIn("before", self.err.getvalue().splitlines()[-1])
+        self.assertRaises(SystemExit, options.parseOptions, ["--nonsense"])
+        self.assertNotIn("before", self.err.getvalue().splitlines()[-1])
 
     def test_help_has_every_option(self) -> None:
         """--help lists all options with their defaults."""

@@ -218,7 +218,7 @@ def _seconds(parameters: dict[str, bytes], name: str, longest_s: int) -> float |
         seconds = int(text) if _NUMBER.fullmatch(text) else parse_duration_s(text)
     except ValueError:
         shown = quoted(parameters[name])
-        raise invalid(f"The parameter {name} must be a duration such as 30s, 5m or 24h, not {shown}.") from None
+        raise invalid(f"The parameter {name} must be a duration such as 30s, 5m or 1h, not {shown}.") from None
     if seconds > longest_s:
         raise invalid(f"The parameter {name} can be at most {longest_s}s.")
     return seconds

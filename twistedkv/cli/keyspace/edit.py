@@ -11,13 +11,16 @@ import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from urllib.parse import quote
 
 import click
 from twisted.internet.threads import deferToThreadPool
 
-from twistedkv.cli.command import Command, prepare_long_run
+from twistedkv.cli.command import Command, current_settings, prepare_long_run
+from twistedkv.cli.encoding import key_bytes, typed_text
 from twistedkv.cli.failures import CommandError, as_command_error
 from twistedkv.cli.keyspace.diff import value_changes
+from twistedkv.cli.options import cluster_options
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import prompting
 from twistedkv.client import methods
@@ -43,7 +46,7 @@ def edit(key: str, as_json: bool) -> None:
       EDITOR=nano tkv edit /config/service --json
     """
     prepare_long_run()
-    run_connected(lambda channel: _EditSession(channel, os.fsencode(key), as_json).run())
+    run_connected(lambda channel: _EditSession(channel, key_bytes(key), as_json).run())
 
 
 class _EditSession:
@@ -88,7 +91,11 @@ class _EditSession:
                 return "".join(_indented(_json_tokens(value))).encode() + b"\n"
             value.decode()
         except UnicodeDecodeError:
-            raise CommandError("the value is binary; use `get --print-value-only` and `put` instead") from None
+            # `get --print-value-only` would add a line break to the value.
+            tkv = shlex.join(["tkv", *cluster_options(current_settings(), with_variables=False)])
+            save = f"{tkv} curl --fail -o FILE '/kv?key={quote(self._key)}'"
+            store = f"{tkv} put --ignore-lease -- {shlex.quote(typed_text(self._key))} < FILE"
+            raise CommandError("the value is binary", hint=f"save it with `{save}`, store it with `{store}`") from None
         except ValueError as error:
             raise CommandError(f"the value is not JSON: {error}") from None
         return value

@@ -23,7 +23,7 @@ from twistedkv.cli.arguments import (
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.encoding import key_bytes, typed_bytes
-from twistedkv.cli.failures import CommandError, ExitStatus, SignalError, as_command_error
+from twistedkv.cli.failures import CommandError, ExitStatus, SignalError, as_command_error, with_lease_id_hint
 from twistedkv.cli.options import complete_words
 from twistedkv.cli.output import show_response
 from twistedkv.cli.session import ask, ask_first_server, run_connected
@@ -74,7 +74,8 @@ def put(
     """
     request = put_request(arguments, lease, prev_kv, ignore_value, ignore_lease)
     if ttl is None:
-        show_response(ask(methods.PUT, request))
+        with with_lease_id_hint(lease):
+            show_response(ask(methods.PUT, request))
         return
     from twistedkv.client.kv.expiring import put_expiring  # imports Twisted
 

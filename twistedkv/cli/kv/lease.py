@@ -8,7 +8,7 @@ import click
 
 from twistedkv.cli.arguments import exact_arguments, ignored_arguments
 from twistedkv.cli.command import Group, current_settings, prepare_long_run
-from twistedkv.cli.failures import ExitStatus, as_command_error
+from twistedkv.cli.failures import ExitStatus, as_command_error, lease_id_hint, with_lease_id_hint
 from twistedkv.cli.output import Fields, Line, header_fields, id_value, json_fields, show, show_confirmation
 from twistedkv.cli.session import ask, run_connected
 from twistedkv.client import methods
@@ -54,7 +54,7 @@ def grant(ttl: str) -> None:
 def revoke(text: str) -> None:
     """Revoke a lease and delete its keys."""
     lease_id = _parse_lease_id(text)
-    with as_command_error(KVError, text="failed to revoke lease ({})"):
+    with with_lease_id_hint(text), as_command_error(KVError, text="failed to revoke lease ({})"):
         response = ask(methods.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease_id))
     show_confirmation(response, f"lease {lease_id:016x} revoked")
 
@@ -75,6 +75,8 @@ def timetolive(text: str, with_keys: bool) -> None:
     }
     line = _remaining_time(response, with_keys)
     show(response, [line], json_fields(response.header) | value, _lease_fields(response))
+    if not response.grantedTTL:
+        _show_hint(text)
 
 
 @lease.command("list")
@@ -99,6 +101,7 @@ def keep_alive(text: str, once: bool) -> None:
     async def renew(channel: Channel) -> None:
         from twistedkv.client.concurrency import lease as renewals  # slow to import
 
+        was_found = False
         async for response in renewals.keep_alive(channel, lease_id):
             if response.TTL > 0:
                 line = f"lease {response.ID:016x} keepalived with TTL({response.TTL})"
@@ -108,12 +111,15 @@ def keep_alive(text: str, once: bool) -> None:
                 raise LeaseNotFoundError
             elif current_settings().write_out == "simple":
                 click.echo(f"lease {lease_id:016x} expired or revoked.")
+            was_found |= response.TTL > 0
+            if not was_found:
+                _show_hint(text)
             if once:
                 return
 
     if not once:
         prepare_long_run()
-    with as_command_error(KVError, status=_REFUSED):
+    with with_lease_id_hint(text), as_command_error(KVError, status=_REFUSED):
         run_connected(renew)
 
 
@@ -122,6 +128,11 @@ def _parse_lease_id(text: str) -> int:
         ValueError, text="bad lease ID arg ({}), expecting ID in Hex", status=ExitStatus.BAD_ARGUMENTS
     ):
         return parse_int(text, 16)
+
+
+def _show_hint(text: str) -> None:
+    if advice := lease_id_hint(text):
+        click.echo(f"Hint: {advice}", err=True)
 
 
 def _remaining_time(response: pb.LeaseTimeToLiveResponse, with_keys: bool) -> Line:

@@ -12,7 +12,7 @@ import click
 from twistedkv.cli.arguments import exact_arguments
 from twistedkv.cli.command import Command
 from twistedkv.cli.encoding import key_bytes, typed_bytes
-from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.failures import CommandError, ExitStatus, lease_id_hint, with_lease_id_hint
 from twistedkv.cli.kv.keys import ask_deleting, delete, delete_request, get, put, put_request, range_request
 from twistedkv.cli.kv.lines import InputLines, trimmed, typed_words
 from twistedkv.cli.output import quoted, show_response
@@ -82,8 +82,9 @@ def txn(interactive: bool) -> None:
     )
     if lines.has_more():
         click.echo("Warning: ignoring the input after the third empty line, which ends the transaction", err=True)
-    deletions = [operation.request_delete_range for operation in (*request.success, *request.failure)]
-    show_response(ask_deleting(methods.TXN, request, deletions))
+    operations = (*request.success, *request.failure)
+    with with_lease_id_hint(*(f"{each.request_put.lease:x}" for each in operations)):
+        show_response(ask_deleting(methods.TXN, request, [each.request_delete_range for each in operations]))
 
 
 def parse_compare(line: str) -> pb.Compare:
@@ -112,7 +113,8 @@ def parse_compare(line: str) -> pb.Compare:
         else:
             setattr(compare, field, parse_int(expected, 16 if field == "lease" else 10))
     except ValueError:
-        raise _invalid_input(f"invalid txn compare request: {line}") from None
+        advice = lease_id_hint(value.strip('"')) if field == "lease" else ""
+        raise _invalid_input(f"invalid txn compare request: {line}", advice) from None
     return compare
 
 

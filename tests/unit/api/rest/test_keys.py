@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime
 from urllib.parse import quote
 
@@ -172,6 +173,15 @@ class ConditionTests(RestCase):
 
 
 class RefusalTests(RestCase):
+    def test_suggested_durations_are_accepted(self) -> None:
+        """Each example in the error for an invalid duration is a valid value of that parameter."""
+        self.put("/kv/a")
+        for method, target in (("GET", "/kv/a?wait="), ("PUT", "/kv/a?ttl=")):
+            examples = re.findall(r"\b[0-9]+[smh]\b", self.http(method, f"{target}true").body.decode())
+            self.assertTrue(examples)
+            for example in examples:
+                self.assertLess(self.http(method, target + example).status, 300, example)
+
     def test_malformed(self) -> None:
         """Nothing is guessed, and nothing changes."""
         self.put("/kv/a/b")
