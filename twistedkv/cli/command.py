@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import importlib
 import os
+import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from inspect import cleandoc
@@ -75,8 +76,8 @@ class Command(click.Command):
         for word in words:
             if word in options and not options[word].is_flag:
                 next(words, None)  # An option's value may be any text.
-            elif (meant := _pasted_option(word)) in options:
-                text = f"The option {meant} has a typographic dash. Type it again with ASCII hyphens."
+            elif (meant := _pasted_option(word)) in options or (meant := _FOREIGN_OPTIONS.get(meant, "")) in options:
+                text = f"An option has a typographic dash or space. Type {meant} again, with ASCII hyphens and spaces."
                 raise click.UsageError(text + self._advice_on_dashes(ctx), ctx)
             elif not word.startswith("-") and next(metavars, "") == "[PROGRAM":
                 return  # The remaining words are the arguments of the program, which `lock` takes without "--".
@@ -213,7 +214,9 @@ def _pasted_option(word: str) -> str:
     with suppress(UnicodeError):
         word = os.fsencode(word).decode()  # A script may be in UTF-8 although the locale is not.
     typed = word.partition("=")[0]
-    plain = unicodedata.normalize("NFKC", typed).partition("=")[0].rstrip()
+    visible = "".join(char for char in typed if unicodedata.category(char) != "Cf").strip()
+    first = re.split(r"[^\S ]", visible)[0]  # The shell does not split words at a no-break space.
+    plain = unicodedata.normalize("NFKC", first).partition("=")[0]
     plain = "".join("-" if unicodedata.category(char) == "Pd" or char in _LIKE_DASHES else char for char in plain)
     if typed.isascii() or not plain.startswith("-"):
         return ""

@@ -26,8 +26,15 @@ def locale_encoding() -> str:
 
 
 def typed_text(data: bytes) -> str:
-    """Decode input. :func:`typed_bytes` restores it, even if it is invalid."""
-    return data.decode(locale_encoding(), "surrogateescape")
+    r"""Decode input. :func:`typed_bytes` restores it, even if it is invalid.
+
+    A script in UTF-8 keeps its escapes. In "中\n", GBK would read the third byte and the backslash as one character.
+    """
+    text = data.decode(locale_encoding(), "surrogateescape")
+    loses_backslash = text.count("\\") < data.count(b"\\") and data.decode(errors="ignore").encode() == data
+    if loses_backslash or typed_bytes(text) != data:  # Big5 has two codes for some characters.
+        return data.decode("ascii", "surrogateescape")
+    return text
 
 
 def typed_bytes(text: str) -> bytes:
@@ -46,17 +53,25 @@ def typed_bytes(text: str) -> bytes:
 
 def key_bytes(text: str) -> bytes:
     """The bytes of a typed key or prefix. Warns once if programs would spell it with other bytes."""
-    key = typed_bytes(text)
-    if key != text.encode("utf-8", "surrogateescape"):
-        meta = click.get_current_context().meta
-        if not meta.get(_HAS_WARNED):
-            meta[_HAS_WARNED] = True
-            click.echo(
-                f"Warning: the locale's encoding is {locale_encoding()}, so programs that use UTF-8 see another key "
-                "for a name that is not ASCII; to share keys with them, use a terminal and a locale with UTF-8",
-                err=True,
-            )
-    return key
+    _warn_if_different(text, "programs that use UTF-8 see another key for a name that is not ASCII")
+    return typed_bytes(text)
+
+
+def permission_bytes(text: str) -> bytes:
+    """The bytes of a typed key or prefix in a permission: UTF-8, which programs use. Warns once if ``put`` differs."""
+    _warn_if_different(text, "this permission, which is in UTF-8, does not cover the keys that you type here")
+    return text.encode("utf-8", "surrogateescape")
+
+
+def _warn_if_different(text: str, effect: str) -> None:
+    typed = typed_bytes(text)
+    if typed.isascii() or typed == text.encode("utf-8", "surrogateescape"):
+        return
+    meta = click.get_current_context().meta
+    if not meta.get(_HAS_WARNED):
+        meta[_HAS_WARNED] = True
+        advice = "to share keys with programs, use a terminal and a locale with UTF-8"
+        click.echo(f"Warning: the locale's encoding is {locale_encoding()}, so {effect}; {advice}", err=True)
 
 
 def as_utf_8(data: bytes) -> bytes:
@@ -68,7 +83,12 @@ def as_utf_8(data: bytes) -> bytes:
         return data
     with suppress(UnicodeDecodeError):
         text = data.decode()
-        if max(text) >= "\u0800" or len(text.encode(locale_encoding(), "backslashreplace")) <= len(data):
+        is_single_byte = len(typed_text(data)) == len(data)  # Text in Latin-1 or KOI8-R is hardly ever valid UTF-8.
+        if (
+            is_single_byte
+            or max(text) >= "\u0800"
+            or len(text.encode(locale_encoding(), "backslashreplace")) <= len(data)
+        ):
             return data
     with suppress(UnicodeDecodeError):
         return data.decode(locale_encoding()).encode()

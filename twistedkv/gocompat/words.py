@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 QUOTED: Final = r'"(?:[^"\\]|\\.)*"'
-"""A pattern for a string in double quotes, which :func:`unquote` decodes."""
+"""A pattern for a string in double quotes, which :func:`unescape` decodes."""
 
 # Only these five characters are spaces in Go's regular expressions.
 _WORD: Final = re.compile(rf"({QUOTED})|'([^']*)'|(['\"])|([^\t\n\f\r ]+)")

@@ -16,14 +16,14 @@ _LINE_END: Final = r"\r\n?|\n"
 # In Latin-1 text, adjacent non-ASCII characters are letters of one language, or symbols of one kind.
 _LETTERS: Final = "äöüßé åäöæøé äöüõ áéíóúýþæöðø àâæçéèêëîïôùûüÿ áàâãçéêíóôõúü áéíóúüñ¡¿ àèéìíòóùçï"
 _GROUPS: Final = (
-    *(f"{own}{own.upper()}\xb4·®\xad" for own in _LETTERS.split()),
+    *(f"{own}{own.upper()}\xb4·©®²\xad" for own in _LETTERS.split()),
     "°ºª±¹²³µ¼½¾\xd7·÷Øø",
     "¢£¤¥¼½¾±",
     "§¶©®",
 )
 _NOT_LATIN_1: Final = re.compile(
     "[\x80-\x84\x86-\x9f]"  # Control characters other than "next line"; windows-1252 has letters and symbols here.
-    "|[Â-Å][\xa0-\xbf]"  # Latin letters and symbols in UTF-8.
+    "|[Â-Å](?!»)[\xa0-\xbf]"  # Latin letters and symbols in UTF-8.
 )
 _UNUSUAL_PAIR: Final = re.compile(f"(?=[^\0-\xa0«»]{{2}})(?!{'|'.join(f'[{group}]{{2}}' for group in _GROUPS)}|(.)\\1)")
 

@@ -18,8 +18,10 @@ from twistedkv.keyspace.formats import UNICODE_SPACE
 LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # Only libyaml accepts the tabs in JSON.
 
 # Ends before a Unicode space that begins a line, or precedes a name, a list item, a comment or the end of the line.
+# A line may begin with a byte order mark, as in files that were concatenated.
 _MISINDENTED: Final = re.compile(
-    rf"(?={UNICODE_SPACE})|[ \t-]*(?={UNICODE_SPACE}.*:(\s|$))|[ \t]*(?={UNICODE_SPACE}[\s\u200b]*(-\s|#|-?$))"
+    rf"(?!\ufeff)(?:(?={UNICODE_SPACE})|[ \t-]*(?={UNICODE_SPACE}.*:(\s|$))"
+    rf"|[ \t]*(?={UNICODE_SPACE}[\s\u200b]*(-\s|#|-?$)))"
 )
 _RESOLVER: Final = yaml.resolver.Resolver()
 _KINDS: Final[dict[type, Any]] = {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 import click
@@ -130,7 +131,7 @@ class OrderTests(SynchronousTestCase):
 
 def _parsed(line: str, **settings: bool) -> click.Context:
     """Parse a command line of tkv without running the command."""
-    name, *words = line.split()
+    name, *words = shlex.split(line)
     command = main.get_command(click.Context(main), name)
     assert command is not None
     return command.make_context(name, words, **settings)
@@ -151,6 +152,11 @@ class PastedOptionTests(SynchronousTestCase):
                 "del a -~prefix": "--prefix",
                 "del a ~-prefix=true": "--prefix",
                 "del a ~prefix\u00a0": "--prefix",
+                "del a \u00a0~prefix": "--prefix",
+                "del a \u3000--prefix": "--prefix",
+                "del a \u200b~prefix\u200b": "--prefix",
+                "del a ~prefix\u00a0~prev-kv": "--prefix",
+                "del a ~recursive": "--prefix",
                 "del a ~~\uff50refix": "--prefix",
                 "get a ~keys~only": "--keys-only",
                 "get a --keys~only": "--keys-only",
@@ -188,6 +194,7 @@ class PastedOptionTests(SynchronousTestCase):
         """Words that spell no option, values of options, and words after ``--`` stay as they are."""
         for word in ("\u2014hello", "\u20135", "\u2014", "\u2013world", "\u2013limit", "pre\u2013fix"):
             self.assertEqual(_outcome(f"del a {word}"), f"del prefix=False a {word}")
+        self.assertEqual(_parsed("put a '\u2014help me'").params["arguments"], ("a", "\u2014help me"))
         self.assertEqual(_outcome("del -- \u2013prefix"), "del prefix=False \u2013prefix")
         for line in (
             "snapshot restore --data-dir \u2013hex f",

@@ -9,7 +9,6 @@ import shlex
 import sys
 import unicodedata
 
-import click
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
@@ -18,7 +17,7 @@ from tests.support.commands.changes import ChangeCase
 from twistedkv.admin.users.teams import grant_lines, team_grants
 from twistedkv.cli import session
 from twistedkv.cli.admin import users
-from twistedkv.cli.encoding import key_bytes, typed_bytes
+from twistedkv.cli.encoding import readable, typed_bytes
 from twistedkv.cli.keyspace import diff, history, listing, transfer
 from twistedkv.cli.kv import keys
 from twistedkv.cli.kv.lines import InputLines, typed_line, typed_words
@@ -113,16 +112,23 @@ class InputTests(LocaleCase):
             words = typed_words(typed_line(b'watch %s "%s"\r' % (data, data)))
             self.assertEqual(list(map(typed_bytes, words)), [b"watch", data, data])
 
-    def test_permissions_have_the_bytes_of_keys(self) -> None:
+    def test_permissions_are_in_utf_8_with_a_warning(self) -> None:
         self.encoding, requests = "gbk", []
         self.patch(users, "ask", lambda method, request: requests.append(request) or method.response())
-        self.tkv("role", "grant-permission", "r", "read", "商店", "商铺")
-        self.tkv("role", "revoke-permission", "r", "商店", "商铺")
+        for words in (("grant-permission", "r", "read"), ("revoke-permission", "r")):
+            self.assertEqual(self.run_command("role", *words, "商店", "商铺").stderr.count("Warning"), 1)
         for keys_of_request in (requests[0].perm, requests[1]):
-            self.assertEqual(keys_of_request.key + keys_of_request.range_end, "商店商铺".encode("gbk"))
-        self.patch(click, "echo", lambda text, err: None)
-        with click.Context(users.role):
-            self.assertEqual(team_grants(["商店"], [], key_bytes)[0].prefix, "商店/".encode("gbk"))
+            self.assertEqual(keys_of_request.key + keys_of_request.range_end, "商店商铺".encode())
+
+    def test_script_in_utf_8_keeps_its_escapes(self) -> None:
+        for self.encoding in ("gbk", "big5", "shift_jis"):
+            self.run_command("txn", stdin=io.BytesIO('\nput a "\\"中\\"あ\\n"\n\n\n'.encode()))
+            self.assertEqual(self.take(), {b"a": '"中"あ\n'.encode()})
+
+    def test_character_with_two_codes(self) -> None:
+        self.encoding = "big5"
+        self.run_command("txn", stdin=io.BytesIO(b"\nput a \xa2\xcc\nput b \xa4\x51\n\n\n"))
+        self.assertEqual(self.take(), {b"a": b"\xa2\xcc", b"b": b"\xa4\x51"})
 
     def test_escapes_and_invalid_bytes_do_not_depend_on_the_locale(self) -> None:
         for self.encoding in ("utf-8", "ascii", "gbk", "iso8859-1"):
@@ -247,6 +253,27 @@ class OutputTests(LocaleCase):
             [diff.shortened("数据库地址".encode(), limit) for limit in (10, 9, 8)],
             ["数据库地址", "数据库地…", "数据库…"],
         )
+
+    def test_utf_8_in_a_terminal_with_latin_1(self) -> None:
+        self.encoding = "iso8859-1"
+        self.assertEqual([readable(key) for key in ("тест".encode(), b"gr\xf6\xdfe")], ["тест", "größe"])
+
+    def test_typed_secret_is_masked(self) -> None:
+        self.encoding = "gbk"
+        self.tkv("put", "s/密码", "hunter2")
+        self.put("s/a", "1")
+        result = self.run_command("import", "--to=s/", "--prune", "--dry-run", stdin=io.BytesIO(b'{"a": 1}'))
+        self.assertIn("s/密码".encode("gbk"), result.stdout_bytes)
+        self.assertNotIn(b"hunter2", result.stdout_bytes)
+
+    def test_advice_to_prune_names_the_bytes_of_the_folder(self) -> None:
+        self.encoding, file = "gbk", "配置:\n  列表: [a]\n".encode()
+        self.put("配置/列表/0", "a")
+        self.put("配置/列表/1", "b")
+        said = self.run_command("import", "--dry-run", stdin=io.BytesIO(file)).stderr
+        options = shlex.split(said.partition(" with ")[2].partition(".")[0])
+        self.run_command("import", "--yes", *options, stdin=io.BytesIO(file))
+        self.assertEqual(self.stored(), {"配置/列表/0".encode(): b"a"})
 
     def test_undo_names_the_key_in_the_encoding_of_the_terminal(self) -> None:
         self.encoding = "gbk"

@@ -46,7 +46,7 @@ class PropertiesTests(ImportCase):
         for value in (
             *("Größe", "äöüÄÖÜß", "«\xa0Été créé\xa0»\xa0:", "CAFÉ\xa0! thé", "AÇÃO, ações", "¡¿Él?!", "hääyö", "æøå"),
             *("Þú þýðir óþægilegt", "±½°C", "§§ 3", "£½", "W/(m²·K)", "Café®", "»Gruß«"),
-            *("äöüßéèêàçñ", "àáâãäåæçèéêëìíîï"),
+            *("äöüßéèêàçñ", "àáâãäåæçèéêëìíîï", "Nestlé©", "©Éditions", "café²", "«PÅ»", "«IRMÃ»"),
         ):
             self.assertEqual(self.read(f"a={value}".encode("latin-1")), {"a": value})
             self.assertIn("--encoding", self.warnings[0])
@@ -103,6 +103,9 @@ class IndentationTests(ImportCase):
     def test_yaml_after_text(self) -> None:
         for text in ("a: |\n  _- b\n_c: 1", 'a: "b\n_c"\n_d: 1', "a: 'b\u2028_c'\n_d: 1"):
             self.assertRegex(self.refusal(text.replace("_", "\u3000"), "a.yaml"), "^line 3 ", text)
+
+    def test_concatenated_yaml_files(self) -> None:
+        self.assertEqual(self.read("\ufeffa: 1\n\ufeff# note\nb: 2", "a.yaml"), {"a": "1", "b": "2"})
 
     def test_other_yaml_error_first(self) -> None:
         self.assertIn("line 1", self.refusal("a: @\nb: |\n  \u3000c: 1", "a.yaml"))

@@ -26,14 +26,12 @@ class NewUser:
     Attributes:
         grants: the permissions for the role with the user's name. Without any, no role is created.
         report: gets each line about what was done, and each warning.
-        key_text: shows a prefix in those lines.
     """
 
     channel: Channel
     name: str
     grants: Sequence[TeamGrant]
     report: Callable[[str], None]
-    key_text: Callable[[bytes], str] = printable
 
     async def invite(self) -> Invitation:
         """Create whatever is missing of the user and its role, and return an invitation."""
@@ -125,10 +123,10 @@ class NewUser:
                 earlier[grant.keys] = Permission.WRITE
         await channel.unary(methods.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=name, role=name))
         self.report(f"Granted {name} the role {name}, with these prefixes:")
-        for line in grant_lines(self.grants, self.key_text):
+        for line in grant_lines(self.grants):
             self.report(line)
         if earlier:
-            kept = (f"{Permission.Type.Name(kind).lower()} {self.key_text(key)}" for (key, _), kind in earlier.items())
+            kept = (f"{Permission.Type.Name(kind).lower()} {printable(key)}" for (key, _), kind in earlier.items())
             self.report(f"The role keeps its other permissions: {', '.join(kept)}")
 
     async def _warn_of_other_access(self) -> None:
@@ -138,7 +136,7 @@ class NewUser:
         for role in (await self.channel.unary(methods.ROLE_LIST, pb.AuthRoleListRequest())).roles:
             if role not in (self.name, ROOT):
                 permissions = await self._permissions_of(role)
-                shared = [self.key_text(own.prefix) for own in self.grants if any(map(own.conflicts_with, permissions))]
+                shared = [printable(own.prefix) for own in self.grants if any(map(own.conflicts_with, permissions))]
                 if shared:
                     self.report(f"Warning: the role {role} also has access to keys in {', '.join(shared)}")
         if not (await self.channel.unary(methods.AUTH_STATUS, pb.AuthStatusRequest())).enabled:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -45,15 +45,13 @@ class TeamGrant:
         return other.key < end and (other.range_end == FROM_KEY or start < (other.range_end or other.key + b"\0"))
 
 
-def team_grants(
-    prefixes: Sequence[str], services: Sequence[str], encode: Callable[[str], bytes] = str.encode
-) -> list[TeamGrant]:
-    """The permissions for these prefixes and services; none if both are empty. ``encode`` gets the prefixes.
+def team_grants(prefixes: Sequence[str], services: Sequence[str]) -> list[TeamGrant]:
+    """The permissions for these prefixes and services; none if both are empty.
 
     Raises:
         ValueError: a team cannot have such a prefix or service.
     """
-    grants = [grant for prefix in prefixes for grant in _prefix_grants(prefix, encode)]
+    grants = [grant for prefix in prefixes for grant in _prefix_grants(prefix)]
     for service in services:
         grants.append(TeamGrant(prefix_of(service), f"registering {service}"))
         grants.append(TeamGrant(STATUSES + service.encode() + b"/", f"health checks and maintenance of {service}"))
@@ -62,12 +60,12 @@ def team_grants(
     return list(dict.fromkeys(grants))
 
 
-def _prefix_grants(text: str, encode: Callable[[str], bytes]) -> Iterator[TeamGrant]:
+def _prefix_grants(text: str) -> Iterator[TeamGrant]:
     if not text.strip("/ "):
         raise ValueError(f"the prefix {text!r} would include the keys of other teams; use one such as teams/shop/")
     if may_lack_slash(text.encode()):  # Without the slash, the prefix shop would also cover shopping/.
         text += "/"
-    prefix = encode(text)
+    prefix = text.encode()
     for shared in _SHARED:
         if prefix.startswith(shared) or shared.startswith(prefix):
             raise ValueError(
@@ -87,10 +85,10 @@ def _prefix_grants(text: str, encode: Callable[[str], bytes]) -> Iterator[TeamGr
         yield TeamGrant(f"{RESTARTS}{group_of(text)}{end}".encode(), "rolling restarts of tkv run")
 
 
-def grant_lines(grants: Iterable[TeamGrant], key_text: Callable[[bytes], str] = printable) -> list[str]:
+def grant_lines(grants: Iterable[TeamGrant]) -> list[str]:
     """An indented table of the permissions."""
     from rich.cells import cell_len, set_cell_size  # slow to import
 
-    rows = [(Permission.Type.Name(grant.kind).lower(), key_text(grant.prefix), grant.purpose) for grant in grants]
+    rows = [(Permission.Type.Name(grant.kind).lower(), printable(grant.prefix), grant.purpose) for grant in grants]
     width = max(cell_len(prefix) for _, prefix, _ in rows)
     return [f"  {kind:9}  {set_cell_size(prefix, width)}  {purpose}" for kind, prefix, purpose in rows]

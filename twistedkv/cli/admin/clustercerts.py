@@ -17,7 +17,7 @@ import click
 from twistedkv.admin.users.invitations import is_only_local, issue_invitation
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.connections.target import CommandTarget
-from twistedkv.cli.encoding import key_bytes, readable
+from twistedkv.cli.encoding import permission_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.options import Duration, UserPath
 from twistedkv.cli.output import show
@@ -219,9 +219,9 @@ async def invite_user(channel: Channel, name: str, prefixes: Sequence[str], serv
     from twistedkv.admin.users.teams import team_grants
 
     with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
-        grants = team_grants(prefixes, services, key_bytes)
+        grants = team_grants([permission_bytes(prefix).decode() for prefix in prefixes], services)
     with _explaining_etcd():
-        invitation = await NewUser(channel, name, grants, _say, readable).invite()
+        invitation = await NewUser(channel, name, grants, _say).invite()
     here = "on this machine, because the cluster listens only on loopback"
     _show_line(invitation, "tkv login {}", here if is_only_local(invitation) else f"on the machine of {name}")
 

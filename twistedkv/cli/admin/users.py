@@ -11,7 +11,7 @@ import click
 from twistedkv.cli.admin.clustercerts import invite_user
 from twistedkv.cli.arguments import exact_arguments, from_key_option, prefix_option, warn_of_ignored
 from twistedkv.cli.command import Group
-from twistedkv.cli.encoding import key_bytes, typed_bytes, typed_text
+from twistedkv.cli.encoding import permission_bytes, typed_bytes, typed_text
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.kv.prefixes import warn_of_later_keys
 from twistedkv.cli.output import Fields, Line, UnquotedText, header_fields, quoted, show, show_confirmation, write_lines
@@ -300,7 +300,7 @@ def revoke_permission(arguments: tuple[str, ...], prefix: bool, from_key: bool) 
     key, end = _permission_range(keys, prefix, from_key)
     request = pb.AuthRoleRevokePermissionRequest(role=name, key=key, range_end=end)
     response = ask(methods.ROLE_REVOKE_PERMISSION, request)
-    given = typed_bytes(keys[0])
+    given = permission_bytes(keys[0])
     what = b"range " + _interval(given, end) if end else b"key " + given
     show_confirmation(response, b"Permission of %s is revoked from role %s" % (what, typed_bytes(name)))
 
@@ -342,7 +342,7 @@ def _permission_range(keys: Sequence[str], prefix: bool, from_key: bool) -> tupl
     """The key and the range end of a permission."""
     if prefix and from_key:
         raise CommandError("--from-key and --prefix flags are mutually exclusive", ExitStatus.BAD_ARGUMENTS)
-    key = key_bytes(keys[0])
+    key = permission_bytes(keys[0])
     if not key:  # Empty keys are invalid, so permissions for all keys start at the first valid key.
         warn_of_ignored(keys[1:], "an empty KEY")
         return b"\0", FROM_KEY if prefix or from_key else b""
@@ -352,4 +352,4 @@ def _permission_range(keys: Sequence[str], prefix: bool, from_key: bool) -> tupl
         if given:
             raise CommandError(f"unexpected endkey argument with {name} flag", ExitStatus.BAD_ARGUMENTS)
     warn_of_ignored(keys[2:], "END")
-    return key, key_bytes(keys[1])
+    return key, permission_bytes(keys[1])

@@ -93,7 +93,7 @@ class _EditSession:
         except UnicodeDecodeError:
             # `get --print-value-only` would add a line break to the value.
             tkv = shlex.join(["tkv", *cluster_options(current_settings(), with_variables=False)])
-            save = f"{tkv} curl --fail -o FILE '/kv?key={quote(self._key)}'"
+            save = f"{tkv} curl --fail -o FILE /kv/{quote(self._key, safe='')}"
             store = f"{tkv} put --ignore-lease -- {shlex.quote(typed_text(self._key))} < FILE"
             raise CommandError("the value is binary", hint=f"save it with `{save}`, store it with `{store}`") from None
         except ValueError as error:

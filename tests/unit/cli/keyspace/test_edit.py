@@ -11,6 +11,7 @@ from twistedkv.api.rest.conditions import NO_CONDITIONS
 from twistedkv.api.rest.requests import parse_request
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.keyspace import edit
+from twistedkv.config.redaction import without_secrets
 from twistedkv.pb.methods import LEASE_GRANT, RANGE
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, RangeRequest
 
@@ -25,7 +26,7 @@ class BinaryValueTests(MemoryCommandCase):
         self.call(LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=60))
         self.put(key, value, lease=7)
         error = self.assertRaises(CommandError, self.tkv, "--endpoints=kv:1", "edit", "--", key)
-        save, store = map(shlex.split, re.findall("`(.*?)`", error.hint))
+        save, store = map(shlex.split, re.findall("`(.*?)`", without_secrets(error.hint)))
         self.assertEqual(save[:3], ["tkv", "--endpoints=kv:1", "curl"])
         path, _, query = save[-1].partition("?")
         self.assertEqual(parse_request(path, query, (), NO_CONDITIONS).keys, (key.encode(), b""))
