@@ -12,8 +12,6 @@ from typing import Final
 
 import click
 
-from twistedkv.keyspace.printable import printable
-
 _HAS_WARNED: Final = "twistedkv.has_warned_of_encoding"
 # Other encodings lack these characters, or give them two columns.
 _ASCII_DRAWING: Final = str.maketrans("─│┌┬┐├┼┤└┴┘█▏░→", "-|+++++++++#|.>")
@@ -97,6 +95,8 @@ def as_utf_8(data: bytes) -> bytes:
 
 def readable(data: bytes) -> str:
     """A stored key or value in one line of a table or a message."""
+    from twistedkv.keyspace.printable import printable  # Short commands such as put start faster without it.
+
     return printable(as_utf_8(data))
 
 
