@@ -66,7 +66,7 @@ function textOf(base64) {
   const text = new TextDecoder().decode(toBytes(base64));
   const isAscii = !/[\x80-\uffff]/.test(text);
   return text
-    .replace(/\\u([0-9a-fA-F]{4})/g, (escape, hex) => (isAscii ? String.fromCharCode(parseInt(hex, 16)) : escape))
+    .replace(/\\u([0-9a-fA-F]{4})/g, (typed, hex) => (isAscii ? String.fromCharCode(parseInt(hex, 16)) : typed))
     .replace(/[：＝\u3000\xa0\u202fİ]/g, (special) => special.normalize("NFKD"))
     .replaceAll("”", '"')
     .replace(/[\u0300-\u036f]/g, "");
