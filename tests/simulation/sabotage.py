@@ -263,7 +263,7 @@ def _renew_and_shorten(leases: LeaseClock, lease_id: int) -> int | None:
     """Ends the extension of a new leader with the first renewal, as etcd does."""
     ttl_s = _renew_lease(leases, lease_id)
     if ttl_s is not None:
-        leases._deadlines.set(lease_id, leases.now_s() + ttl_s)
+        leases._deadlines.set(lease_id, leases._running_s() + ttl_s)
     return ttl_s
 
 

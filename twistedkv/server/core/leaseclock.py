@@ -11,6 +11,11 @@ renewal is safe until T + extension. After that, for example because the process
 
 The former leader may still renew leases after the new one has begun, so no renewal may shorten an extended deadline.
 
+A leader that has not run for an election timeout could not read the renewals that were sent meanwhile. So it restarts
+the leases as a new leader does, but each only once between two of its renewals. The deadlines are on a clock that omits
+most of such a pause. With an election timeout of 1 s, a lease of 8 s has 9 s left after a pause of 12 s. If it is not
+renewed, each further pause counts as 0.25 s of those, so it expires even if the leader does nothing but pause.
+
 Work on all leases runs in slices. Until a new leader's pass has reached a lease, the lease's deadline is computed from
 the time at which the leader began.
 
@@ -45,6 +50,7 @@ SCAN_S = 0.5  # etcd lessor.go, runLoop
 MAX_REVOKED_PER_SCAN = 1_000  # etcd takes 500 (lessor.go, leaseRevokeRate / 2)
 CHECKPOINT_S = 300.0  # etcd lessor.go, defaultLeaseCheckpointInterval
 CHECKPOINTS_PER_REQUEST = 1_000  # etcd lessor.go, maxLeaseCheckpointBatchSize
+PAUSE_TIMEOUTS = 0.25  # A pause of the leader counts as this many election timeouts.
 _PROPOSAL_ITEMS = 4  # A proposal counts as this many items of a slice.
 
 _log = Logger()
@@ -83,6 +89,9 @@ class LeaseClock:
         # Each period as leader has a new object, so that work for an earlier period ends.
         self._deadlines = LeaseDeadlines()
         self._restarted_s = 0.0  # When this member began to lead, plus the extension.
+        self._ran_s: float | None = None  # When the clock was last read; None before the first tick.
+        self._paused_s = 0.0  # How far the deadlines' clock is behind ``now_s``.
+        self._resumed: set[int] = set()  # The leases that were restarted after a pause, and not renewed since.
         self._confirmed_s: float | None = None  # When a quorum last confirmed this member as leader.
         self._waiting: dict[int, DeferredGroup[None]] = {}  # The waiting requests by lease ID; see when_revoked().
         self._checkpointing: set[int] = set()  # The leases in a checkpoint that is proposed, but not applied yet.
@@ -106,11 +115,15 @@ class LeaseClock:
                 loop.stop()
         self.follow()
 
+    def tick(self) -> None:
+        """Note that this member runs. Must be called several times in each election timeout."""
+        self._ran_s = self._running_s() + self._paused_s
+
     def lead(self) -> None:
         """Restart the TTLs of all leases, because this member leads and has applied all entries of earlier leaders."""
         self._drop_deadlines()
+        self._restarted_s = self._running_s() + self.extension_s
         self.leading = True
-        self._restarted_s = self.now_s() + self.extension_s
         if self.lessor:
             self._run(self._restart_all(self._deadlines)).addErrback(self.halt)
         self._notify_of_change()
@@ -146,13 +159,35 @@ class LeaseClock:
             if lease.id in self.lessor:
                 self._deadlines.set(lease.id, self._end_s(lease))
 
+    def _running_s(self) -> float:
+        """The time on the deadlines' clock. A request may be the first to read it after a pause."""
+        now_s = self.now_s()
+        if self._ran_s is not None:
+            idle_s, self._ran_s = now_s - self._ran_s, now_s
+            if idle_s >= self.extension_s and self.leading and self.lessor:
+                _log.warn("the leader has not run for {seconds:.1f} s; extending its leases", seconds=idle_s)
+                self._paused_s += idle_s - PAUSE_TIMEOUTS * self.extension_s
+                self._run(self._resume_all(self._deadlines, now_s - self._paused_s)).addErrback(self.halt)
+        return now_s - self._paused_s
+
+    def _resume_all(self, deadlines: LeaseDeadlines, resumed_s: float) -> Steps[None]:
+        for leases in in_slices(list(self.lessor), self.slicer.size.items):
+            if deadlines is not self._deadlines:
+                return
+            for lease in leases:
+                # An expired lease stays so, because its revocation may have been proposed.
+                if lease.id in self.lessor and lease.id not in self._resumed and self.remaining_s(lease.id) > 0:
+                    self._resumed.add(lease.id)
+                    deadlines.set(lease.id, max(self._end_s(lease), resumed_s + self.extension_s + lease.initial_s))
+            yield
+
     def _drop_deadlines(self) -> None:
         def free(deadlines: LeaseDeadlines) -> Steps[None]:
             while deadlines:
                 deadlines.forget_some(self.slicer.size.items)
                 yield
 
-        old, self._deadlines = self._deadlines, LeaseDeadlines()
+        old, self._deadlines, self._resumed = self._deadlines, LeaseDeadlines(), set()
         if len(old) > self.slicer.size.items:
             self._run(free(old)).addErrback(self.halt)
 
@@ -188,11 +223,12 @@ class LeaseClock:
         """Set the deadline of a new lease."""
         self.ttls.observe(lease.ttl_s)
         if self.leading:
-            self._deadlines.set(lease.id, self.now_s() + lease.ttl_s)
+            self._deadlines.set(lease.id, self._running_s() + lease.ttl_s)
 
     def _revoked(self, lease: StoredLease) -> None:
         """Remove the deadline, and continue the requests that wait for the revocation."""
         self._deadlines.forget(lease.id)
+        self._resumed.discard(lease.id)
         if requests := self._waiting.pop(lease.id, None):
             requests.fire(None)
 
@@ -211,10 +247,11 @@ class LeaseClock:
         lease = self.lessor.get(lease_id)
         if not self.leading:
             raise LeaseNotFoundError
-        now_s, end_s = self.now_s(), self._end_s(lease)
+        now_s, end_s = self._running_s(), self._end_s(lease)
         if end_s <= now_s:
             return None
         self._deadlines.set(lease_id, max(end_s, now_s + lease.ttl_s))
+        self._resumed.discard(lease_id)
         if lease.remaining_ttl_s or lease_id in self._checkpointing:
             return None
         self.renewed += 1
@@ -230,7 +267,8 @@ class LeaseClock:
 
     def remaining_s(self, lease_id: int) -> float:
         """Time until an existing lease expires; 0 or less until an expired one is revoked."""
-        return self._end_s(self.lessor.get(lease_id)) - self.now_s()
+        now_s = self._running_s()  # This comes first, because it may extend the lease.
+        return self._end_s(self.lessor.get(lease_id)) - now_s
 
     def by_end(self) -> Steps[Iterator[int]]:
         """Sort the ids of the leases that exist at the first slice by expiry, or by TTL if this member does not lead.
@@ -249,10 +287,10 @@ class LeaseClock:
                 "cannot revoke {count} expired leases, will retry: {error}", count=self._refused, error=self._refusal
             )
             self._refused = 0
-        return self._run(self._revoke_ended()) if self._deadlines.is_due(self.now_s()) else None
+        return self._run(self._revoke_ended()) if self._deadlines.is_due(self._running_s()) else None
 
     def _revoke_ended(self) -> Steps[None]:
-        now_s = self.now_s()
+        now_s = self._running_s()
         proposed = items = 0
         while proposed < MAX_REVOKED_PER_SCAN and self._deadlines.is_due(now_s):
             lease_id = self._deadlines.check_first(now_s)

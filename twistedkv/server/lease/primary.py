@@ -57,6 +57,7 @@ class PrimaryLessor:
 
     def tick(self) -> None:
         """Keep the leadership confirmed while there are leases, so that a request does not wait for the quorum."""
+        self._leases.tick()
         if self._leases.leading and self._applier.lessor and self._leases.wants_confirmation:
             self._ask_quorum()
 

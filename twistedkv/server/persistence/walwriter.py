@@ -5,7 +5,8 @@ that arrive meanwhile become part of it. If the disk is full or the WAL's server
 until it is written.
 
 Syncing on another thread costs two switches of the interpreter lock, which take longer than a fast sync. Even with
-syncs of up to 1 ms, a thread was slower, because batches became smaller and each one needs its own sync.
+syncs of up to 1 ms, a thread was slower, because batches became smaller and each one needs its own sync. Waiting
+for that thread with a timeout would keep the reactor running if a fast disk stalls, but costs a single writer 6 %.
 """
 
 from __future__ import annotations

@@ -67,6 +67,64 @@ class LeaseClockTests(SynchronousTestCase):
     def revoked(self) -> list[int]:
         return [each.lease_revoke.ID for each in self.proposed if each.HasField("lease_revoke")]
 
+    def run_s(self, seconds: float) -> None:
+        """Like :meth:`pass_s`, with the ticks of a running member."""
+        for _ in range(round(seconds / 0.1)):
+            self.pass_s(0.1)
+            self.leases.tick()
+
+    def test_pause_restarts_the_leases(self) -> None:
+        """It does not matter whether a renewal, a query or the check for expired leases comes first."""
+        firsts = (lambda: self.leases.renew(7), lambda: self.leases.remaining_s(7), lambda: self.clock.advance(12))
+        self.lessor.grant(7, 8)
+        for first in firsts:
+            self.assertEqual(self.leases.renew(7), 8)
+            self.run_s(7)
+            self.now_s += 12
+            first()
+            self.assertAlmostEqual(self.leases.remaining_s(7), 9)
+        self.assertEqual(self.revoked(), [])
+
+    def test_short_pause_changes_nothing(self) -> None:
+        self.lessor.grant(7, 8)
+        self.run_s(1)
+        self.now_s += 0.9
+        self.assertAlmostEqual(self.leases.remaining_s(7), 6.1)
+
+    def test_second_pause_before_the_next_renewal(self) -> None:
+        self.lessor.grant(7, 60)
+        for pause_s in (2, 100):
+            self.run_s(5)
+            self.now_s += pause_s
+            self.leases.tick()
+        self.assertAlmostEqual(self.leases.remaining_s(7), 61 - 5 - 0.25)
+
+    def test_dead_client_loses_its_lease_in_endless_pauses(self) -> None:
+        self.lessor.grant(7, 8)
+        self.lessor.grant(8, 8)
+        self.leases.tick()
+        for _ in range(36):
+            self.pass_s(2, 2)
+            self.assertEqual((self.leases.renew(8), self.revoked()), (8, []))
+        self.pass_s(2, 2)
+        self.assertEqual(self.revoked(), [7])
+
+    def test_pause_does_not_revive_an_expired_lease(self) -> None:
+        self.lessor.grant(7, 2)
+        self.run_s(2.6)
+        self.assertEqual(self.revoked(), [7])
+        self.now_s += 12
+        self.assertIsNone(self.leases.renew(7))
+
+    def test_leases_outlast_a_pause_before_their_slice(self) -> None:
+        self.slice_finely(20, 5)
+        self.leases.lead()
+        self.leases.tick()
+        self.now_s += 12
+        self.assertAlmostEqual(self.leases.remaining_s(20), 5.75)
+        self.pass_s(0.5, 0.01)
+        self.assertAlmostEqual(self.leases.remaining_s(20), 5.5)
+
     def test_a_lease_is_revoked_soon_after_its_time_and_never_before(self) -> None:
         """A lease that is not renewed is revoked within half a second of its deadline."""
         self.lessor.grant(7, 5)
