@@ -39,6 +39,7 @@ from twistedkv.storage.previous import previous_rows
 
 CHECK_S: Final = 0.25
 KEPT_S: Final = 3.0  # The history of this period is never compacted, so that current watches continue.
+FORMER_ALARM_S: Final = 3.0  # The alarm of a former member stays this long, so that full members can raise theirs.
 _STEP: Final = 1 / 16  # One compaction frees this share of the threshold.
 _MIN_ROOM: Final = 0.01  # A smaller share of the quota is worth neither a compaction nor clearing the alarm.
 _PAGE_ROWS: Final = 5_000
@@ -57,7 +58,7 @@ class _Reclaimable(NamedTuple):
 
 
 class ThresholdCompaction(PeriodicTask):
-    """Keeps the database below the threshold, and clears this member's NOSPACE alarm when there is room."""
+    """Keeps the database below the threshold, and clears NOSPACE alarms when there is room."""
 
     expected_errors = (BackendError, KVError)
 
@@ -75,6 +76,7 @@ class ThresholdCompaction(PeriodicTask):
         self._compacted: int | None = None  # The compact revision that the size and ``_found`` refer to.
         self._found = _Reclaimable(0)
         self._is_defragmenting = False
+        self._former_since_s = inf  # Since when there has been an alarm of a member that is not in the cluster.
         self._growth_bytes = 0.0  # What was written while the last compaction ran. The next one frees that, too.
 
     def tick(self) -> None:
@@ -90,7 +92,7 @@ class ThresholdCompaction(PeriodicTask):
             await self._measure()
         if self._quota.estimated_bytes >= self._threshold_bytes:
             await self._make_room()
-        await self._clear_alarm()
+        await self._clear_alarms()
         await self._defragment()
 
     def report(self, error: BaseException) -> None:
@@ -160,14 +162,29 @@ class ThresholdCompaction(PeriodicTask):
             if not self._is_defragmenting:
                 await self._measure()
 
-    async def _clear_alarm(self) -> None:
-        member_id, quota = self._member.cluster.member_id, self._quota
-        is_raised = any(alarm.memberID == member_id for alarm in self._member.state.applier.alarms.listed(NOSPACE))
+    async def _clear_alarms(self) -> None:
+        """Clear this member's alarm, and those of former members, if there is room.
+
+        A member knows only its own room. So one that has none raises its own alarm while the others wait.
+        """
+        cluster, quota, now_s = self._member.cluster, self._quota, self._clock.seconds()
+        raised = {alarm.memberID for alarm in self._member.state.applier.alarms.listed(NOSPACE)}
+        former = raised - {0, *cluster.membership.members}  # Only an operator raises an alarm without a member.
+        self._former_since_s = min(self._former_since_s, now_s) if former else inf
+        if not raised or not quota.size.total:
+            return
         room_below = max(self._threshold_bytes, self._limit_bytes * (1 - _MIN_ROOM) - quota.last_refused_bytes)
-        if is_raised and quota.size.total and quota.estimated_bytes < room_below:
+        if quota.estimated_bytes >= room_below:
+            if former and cluster.member_id not in raised:
+                await quota.raise_alarm()
+            return
+        cleared = raised & {cluster.member_id}
+        if now_s - self._former_since_s >= FORMER_ALARM_S:
+            cleared |= former
+        for member_id in sorted(cleared):
             request = AlarmRequest(action=AlarmRequest.DEACTIVATE, memberID=member_id, alarm=NOSPACE)
             await self._member.requests.proposer.propose_request(InternalRaftRequest(alarm=request))
-            _log.info("cleared this member's NOSPACE alarm, because its database has room again")
+            _log.info("cleared the NOSPACE alarm of member {id:x}, because this database has room", id=member_id)
 
 
 def _read_on(found: _Reclaimable, last: int, wanted_bytes: float, backend: Backend) -> _Reclaimable:

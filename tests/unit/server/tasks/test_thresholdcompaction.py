@@ -101,14 +101,14 @@ class ThresholdTests(WiredCase):
         self.assertEqual(self.store.compacted, 8 + 9 + 12)
 
     def test_burst(self):
-        """The last seconds stay even if writes stop. Then the member clears its own alarm, and no other."""
-        self.begin(QUOTA)
+        """The last seconds stay even if writes stop. Then the member clears its own alarm, and no other's."""
+        self.begin(QUOTA, QUOTA)
+        self.tasks.pop(0).stopService()
         self.assertFalse(self.write(200, key=b"k", pause_s=0.01))
-        other = AlarmRequest(action=AlarmRequest.ACTIVATE, memberID=7, alarm=NOSPACE)
-        self.done(self.own.propose(InternalRaftRequest(alarm=other)))
+        self.raise_alarm(1)
         self.assertEqual((self.store.compacted, len(self.alarms.listed())), (-1, 2))
         self.run_for(KEPT_S + 2)
-        self.assertEqual([alarm.memberID for alarm in self.alarms.listed()], [7])
+        self.assertEqual([alarm.memberID for alarm in self.alarms.listed()], [1])
         self.assertGreater(self.store.revision - self.store.compacted, 70)
 
     def test_alarm_stays_while_the_database_rejects_writes(self):
@@ -130,6 +130,31 @@ class ThresholdTests(WiredCase):
         self.run_for(10)
         self.assertEqual((self.store.compacted, self.member.state.applier.applied_index), (-1, applied))
         self.own.propose(InternalRaftRequest(delete_range=DeleteRangeRequest(key=b"1", range_end=b"2")))
+        self.until(lambda: not self.alarms)
+
+    def raise_alarm(self, member_id):
+        alarm = AlarmRequest(action=AlarmRequest.ACTIVATE, memberID=member_id, alarm=NOSPACE)
+        self.done(self.own.propose(InternalRaftRequest(alarm=alarm)))
+
+    def alarmed(self):
+        return [alarm.memberID for alarm in self.alarms.listed(NOSPACE)]
+
+    def test_alarm_of_a_former_member_is_cleared(self):
+        self.begin(QUOTA, QUOTA, QUOTA)
+        self.write(1)
+        self.raise_alarm(0)
+        self.raise_alarm(99)
+        self.until(lambda: self.alarmed() == [0])
+
+    def test_alarm_of_a_former_member_passes_to_a_full_one(self):
+        """Writes are refused without a gap, until all members have room."""
+        self.begin(10 * QUOTA, 10 * QUOTA, QUOTA)
+        self.done(self.own.put(b"k", PERCENT * 101))
+        self.run_for(2)
+        self.raise_alarm(99)
+        self.until(lambda: 99 not in self.alarmed())
+        self.assertEqual(self.alarmed(), [3])
+        self.own.propose(InternalRaftRequest(delete_range=DeleteRangeRequest(key=b"k")))
         self.until(lambda: not self.alarms)
 
     def test_live_keys_above_the_threshold(self):
