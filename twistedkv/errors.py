@@ -84,6 +84,7 @@ class HealthFailure(StrEnum):
     STUCK = "STUCK"
     NO_COMMITS = "NO COMMITS"
     REPAIRING = "HEALING"
+    STARTING = "STARTING"
 
 
 # The client creates the following texts itself, so they can be reworded.

@@ -1,14 +1,15 @@
-"""The answers of a process that does not serve: a standby, a member under repair, or one that waits for a quorum.
+"""The answers of a process that does not serve: a standby, or a member that starts, is repaired or has no quorum.
 
 Every call is refused at once, so that clients with both addresses use the other one. Load balancers see from
-``/readyz``, ``/health`` or the gRPC health service that this process does not serve.
+``/readyz``, ``/health`` or the gRPC health service that this process does not serve. Liveness probes
+pass, because a restart would not help.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-from twistedkv.api.http.endpoints import METRICS_TEXT, Query, version_response
+from twistedkv.api.http.endpoints import METRICS_TEXT, Query, health_response, is_serializable, version_response
 from twistedkv.api.services.health import health_methods
 from twistedkv.errors import STANDBY, HealthFailure, KVError, NoLeaderError, NotServingError
 from twistedkv.gocompat.jsontext import go_string
@@ -53,7 +54,7 @@ def leaderless_methods() -> MethodTable:
 
 
 class LeaderlessEndpoints:
-    """Answers the HTTP requests to a member that has restarted, and finds no leader to catch up with.
+    """Answers the HTTP requests to a member that has started, and finds no leader to catch up with.
 
     Args:
         exposition: returns the text of ``/metrics``.
@@ -66,7 +67,7 @@ class LeaderlessEndpoints:
         """Answer one request."""
         if path == "/metrics":
             return CompleteResponse(200, METRICS_TEXT, self._exposition())
-        return _alive_but_not_serving(path, HealthFailure.NO_LEADER)
+        return _alive_but_not_serving(path, query, HealthFailure.NO_LEADER)
 
 
 class StandbyEndpoints:
@@ -89,7 +90,7 @@ class StandbyEndpoints:
                 return CompleteResponse(200, METRICS_TEXT, self._exposition() + _STANDBY_METRIC + state.encode())
             case "/version":
                 return version_response(SERVER_VERSION, "")
-        return _alive_but_not_serving(path, STANDBY + self._reason())
+        return _alive_but_not_serving(path, query, STANDBY + self._reason())
 
 
 class RepairEndpoints:
@@ -97,15 +98,24 @@ class RepairEndpoints:
 
     async def answer(self, method: str, path: str, query: Query) -> CompleteResponse:
         """Answer one request."""
-        return _alive_but_not_serving(path, f"{HealthFailure.REPAIRING}: this member examines or heals its database")
+        reason = f"{HealthFailure.REPAIRING}: this member examines or heals its database"
+        return _alive_but_not_serving(path, query, reason)
 
 
-def _alive_but_not_serving(path: str, reason: str) -> CompleteResponse:
+class StartEndpoints:
+    """Answers probes while the member loads its data or joins its cluster, and refuses everything else."""
+
+    async def answer(self, method: str, path: str, query: Query) -> CompleteResponse:
+        """Answer one request."""
+        return _alive_but_not_serving(path, query, f"{HealthFailure.STARTING}: this member does not serve clients yet")
+
+
+def _alive_but_not_serving(path: str, query: Query, reason: str) -> CompleteResponse:
     match path:
-        case "/livez":
+        case "/livez" | "/livez/serializable_read":
             return CompleteResponse(200, ERROR_TEXT, b"ok\n")
         case "/health":
-            return error_text(503, f'{{"health":"false","reason":{go_string(reason)}}}')
+            return health_response("" if is_serializable(query) else reason)
         case "/readyz":
             return error_text(503, f"[-]{reason}\n")
     return error_text(503, reason)

@@ -75,7 +75,7 @@ class PeerPods:
         return {name: self._ask(name, url, tls) for name, url in others.items()}
 
     def _ask(self, name: str, peer_url: MemberURL, tls: TLSConfig) -> Answer:
-        with suppress(OSError):  # A member opens that port only when it has a quorum, or has waited for one in vain.
+        with suppress(OSError):  # That port is closed at the beginning of a member's start.
             response = blocking_get(peer_url.host, self._metrics_url.port, _PATH, timeout_s=_TIMEOUT_S)
             if response.status == HTTPStatus.OK:
                 # The answer has the pod's name, because an outdated address may belong to another pod by now.

@@ -66,6 +66,17 @@ def version_response(server_version: str, cluster_version: str) -> CompleteRespo
     return CompleteResponse(200, JSON, f'{{{etcds},"twistedkv":"{twistedkv.__version__}"}}'.encode())
 
 
+def health_response(reason: str) -> CompleteResponse:
+    """The response to ``/health``; the reason is empty if the member is healthy."""
+    body = f'{{"health":"{str(not reason).lower()}","reason":{go_string(reason)}}}'
+    return error_text(503, body) if reason else CompleteResponse(200, TEXT, body.encode())
+
+
+def is_serializable(query: Query) -> bool:
+    """Whether ``/health`` is asked only about this member, as by a liveness probe."""
+    return query.get("serializable", ("",))[0] == "true"
+
+
 class ClientEndpoints:
     """Answers every request outside the JSON gateway and the v2 API.
 
@@ -137,10 +148,8 @@ class ClientEndpoints:
 
     async def _health(self, query: Query) -> CompleteResponse:
         reason = await self._find_problem(query)
-        healthy = not reason
-        self._metrics.health_checked(healthy)
-        body = f'{{"health":"{str(healthy).lower()}","reason":{go_string(reason)}}}'
-        return CompleteResponse(200, TEXT, body.encode()) if healthy else error_text(503, body)
+        self._metrics.health_checked(not reason)
+        return health_response(reason)
 
     async def _find_problem(self, query: Query) -> str:
         """Why the member is unhealthy; empty if it is healthy."""
@@ -148,7 +157,7 @@ class ClientEndpoints:
         for alarm in self._member.alarms():
             if alarm not in excluded:
                 return f"ALARM {alarm}" if alarm in ("NOSPACE", "CORRUPT") else "ALARM UNKNOWN"
-        local = query.get("serializable", ("",))[0] == "true"
+        local = is_serializable(query)
         obstacle = "" if local else await self._find_obstacle()
         if obstacle:
             return obstacle

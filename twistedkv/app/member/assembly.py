@@ -311,11 +311,11 @@ class _Assembly:
     def _answering_probes(self) -> AbstractContextManager[None]:
         """Return a context manager that opens the probe endpoints if a repair begins inside its block.
 
-        The probes are then answered until the member serves clients.
+        A slow start opens them, too. The probes are then answered until the member serves clients.
         """
         if not self._config.listen_metrics_urls:
             return nullcontext()
-        probes = ProbesService(self._repair, self._ports, self._metrics)
+        probes = ProbesService(self._repair, self._ports, self._metrics, self._reactor)
         self._tree.add("probes", probes)
         return PeriodicCall(self._reactor, CHECK_INTERVAL_S, probes.open_if_repairing)
 

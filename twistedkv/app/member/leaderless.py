@@ -1,7 +1,8 @@
 """Opens the ports of a member that has restarted without a quorum, so that it is not mistaken for dead.
 
 Its data may be stale, so it refuses all calls, as a standby does. Its metrics have the Raft index, by which an operator
-chooses the survivor to rebuild the cluster from.
+chooses the survivor to rebuild the cluster from. A new member opens only its metrics port, so that clients go on
+trying to connect until its cluster has formed.
 """
 
 from __future__ import annotations
@@ -60,12 +61,15 @@ class LeaderlessService(Service):
     def _check(self) -> None:
         member, ports = self._member, self._ports
         me = member.cluster.membership.members.get(member.cluster.member_id)
-        if self._has_opened or member.leader or me is None or not me.client_urls:  # A new member has no data to offer.
+        if self._has_opened or member.leader:
             return
-        self._has_opened = True
         metrics, methods = member.metrics, leaderless_methods()
         endpoints = LeaderlessEndpoints(lambda: metrics.exposition(self._member_metrics.collect()))
         try:
+            if me is None or not me.client_urls:
+                ports.serve_monitoring(endpoints, metrics)
+                return
+            self._has_opened = True
             ports.serve(methods, metrics, endpoints=endpoints, monitoring=endpoints, rest=NoHandlers(NoLeaderError()))
         except CannotListenError as error:
             self._on_failure(error)

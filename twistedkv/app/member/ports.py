@@ -152,6 +152,11 @@ class ClientPorts(Collector):
             self._failed.append(self._ports.pop("metrics").stop())
             raise
 
+    @property
+    def is_monitored(self) -> bool:
+        """Whether the metrics URLs are open."""
+        return "metrics" in self._ports
+
     def accept(self, user: str, host: str = "", number: int = 0) -> IProtocol:
         """Create the server's end of a connection from this process.
 
