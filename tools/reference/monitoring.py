@@ -18,6 +18,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tools.reference._markdown import from_plain, table
 from twistedkv.api import standby
+from twistedkv.app.member.auditfile import AuditLogService
 from twistedkv.app.member.exposure import PortExposure
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.member.standby import StandbyState
@@ -117,6 +118,11 @@ def _groups() -> Iterator[tuple[str, str, Iterable[Metric]]]:
         "Encryption",
         "These exist with an [encryption key](../security.md#encrypt-data-at-rest).",
         KeyChanger.collect(_stand_in()),
+    )
+    yield (
+        "The audit log",
+        "These exist with `--audit-log`. Only [some lines can wait](../limits.md#audit-log).",
+        AuditLogService.collect(_stand_in()),
     )
     yield (
         "Certificates",

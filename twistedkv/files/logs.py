@@ -20,6 +20,12 @@ _APPEND: Final = os.O_WRONLY | os.O_APPEND  # Without O_APPEND, a write after a 
 _log = Logger()
 
 
+class WriteError(OSError):
+    """A write has failed after ``written_bytes``."""
+
+    written_bytes = 0
+
+
 class AppendedFile:
     """Appends to the file at a path. After that was moved, it uses the new file, or the old one if it cannot.
 
@@ -46,14 +52,30 @@ class AppendedFile:
         self._descriptor = self._open()
 
     def write(self, data: bytes | str) -> None:
-        """Append ``data``; text in UTF-8."""
+        """Append ``data``; text in UTF-8. After a :class:`WriteError`, the file ends with a whole line if it can."""
         encoded = data.encode() if isinstance(data, str) else data
         with self._lock:
             self._follow()
             if self._max_bytes and self._size_bytes >= self._max_bytes:
                 self._begin_next()
-            write_all(self._descriptor, encoded)
+            try:
+                write_all(self._descriptor, encoded)
+            except WriteError as error:
+                whole_bytes = encoded.rfind(b"\n", 0, error.written_bytes) + 1
+                if begun_bytes := error.written_bytes - whole_bytes:
+                    with suppress(OSError):  # A pipe or an append-only file cannot be truncated.
+                        os.ftruncate(self._descriptor, os.fstat(self._descriptor).st_size - begun_bytes)
+                        error.written_bytes = whole_bytes
+                raise
             self._size_bytes += len(encoded)
+
+    def ends_within_line(self) -> bool:
+        """Whether the last line is incomplete, as after a power failure."""
+        with suppress(OSError):
+            if self._size_bytes:
+                with open(self._path, "rb") as file:
+                    return os.pread(file.fileno(), 1, self._size_bytes - 1) != b"\n"
+        return False
 
     def flush(self) -> None:
         """Do nothing, because there is no buffer."""
@@ -134,7 +156,7 @@ class AppendedFile:
 
 
 def write_all(descriptor: int, data: bytes) -> None:
-    """Write all of ``data``, and wait for the reader if necessary."""
+    """Write all of ``data``, and wait for the reader if necessary. Raises :class:`WriteError`."""
     rest = memoryview(data)
     while rest:
         try:
@@ -143,3 +165,7 @@ def write_all(descriptor: int, data: bytes) -> None:
             poll = select.poll()
             poll.register(descriptor, select.POLLOUT)
             poll.poll()
+        except OSError as cause:
+            error = WriteError(*cause.args)
+            error.written_bytes = len(data) - len(rest)
+            raise error from None

@@ -340,6 +340,7 @@ class _Assembly:
         config, wall_s = self._config, self._platform.wall_s
         audit_log = AuditLogService(config.audit_log, self._platform.new_worker("audit"), self._reactor)
         self._tree.add("audit-log", audit_log)
+        self._metrics.include(audit_log)
         audit = AuditRecorder(self._metrics, self._member.state.applier, audit_log.write, wall_s)
         return audit, partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_s())
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import io
 import os
 import sys
@@ -15,10 +16,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.workers import SteppedWorker
 from twistedkv.app.member import auditfile
-from twistedkv.app.member.auditfile import MAX_SEARCHES, STOP_TIMEOUT_S, AuditLogService
+from twistedkv.app.member.auditfile import MAX_SEARCHES, RETRY_S, STOP_TIMEOUT_S, AuditLogService
 from twistedkv.errors import TooManyRequestsError
 
 LINE = b"x" * 1_000
+WRITE = os.write
 
 
 class SlowWorker(SteppedWorker):
@@ -51,15 +53,79 @@ class AuditLogTests(SynchronousTestCase):
         self.assertEqual(service.unwritten_bytes, 0)
         self.assertTrue(service.write(LINE))
 
+    def limit_disk(self, size_bytes: int) -> None:
+        """Let files grow to this size, as on a disk that is full then."""
+
+        def write(descriptor: int, data: bytes) -> int:
+            room_bytes = size_bytes - os.fstat(descriptor).st_size
+            if room_bytes <= 0:
+                raise OSError(errno.ENOSPC, "No space left on device")
+            return WRITE(descriptor, data[:room_bytes])
+
+        self.patch(os, "write", write)
+
+    def retry(self) -> None:
+        self.worker.drain()
+        self.clock.advance(RETRY_S)
+        self.worker.drain()
+
     def test_full_disk(self) -> None:
-        """The error is logged once, and the lines do not stay in memory."""
-        service = self.start("/dev/full")
+        """The error is logged once, and the lines wait up to the limit. They are written without a further one."""
+        self.patch(auditfile, "MAX_UNWRITTEN_BYTES", 10_000)
+        service, lines, accepted = self.start(), [b"%d %b" % (number, LINE) for number in range(20)], []
+        self.limit_disk(2_500)
         with capturedLogs() as events:
-            for _ in range(3):
-                service.write(LINE)
-                self.worker.drain()
-        self.assertEqual([event["log_level"] for event in events], [LogLevel.error])
-        self.assertEqual(service.unwritten_bytes, 0)
+            for line in lines:
+                accepted += [line] * service.write(line)
+                self.retry()
+        self.assertEqual([event["log_level"] for event in events], 2 * [LogLevel.error])
+        self.assertEqual((self.path.read_bytes().splitlines(), accepted), (lines[:2], lines[:11]))
+        self.limit_disk(1 << 20)
+        self.retry()
+        self.assertEqual(self.path.read_bytes().splitlines(), accepted)
+        self.assertEqual([metric.samples[0].value for metric in service.collect()], [0, 9])
+
+    def test_rotation_of_a_full_disk(self) -> None:
+        """The line that did not fit is whole in the new file."""
+        service = self.start()
+        self.limit_disk(1_500)
+        service.write(LINE)
+        service.write(LINE)
+        self.retry()
+        old = self.path.rename(f"{self.path}.1")
+        self.path.touch()
+        self.retry()
+        self.assertEqual([old.read_bytes(), self.path.read_bytes()], 2 * [LINE + b"\n"])
+
+    def test_standard_output_on_a_full_disk(self) -> None:
+        """Others may write to it, too, so a line is continued and not removed."""
+        path = Path(self.mktemp())
+        with path.open("w") as stream:
+            self.patch(sys, "stdout", stream)
+            service = self.start("-")
+            self.limit_disk(500)
+            service.write(LINE)
+            self.retry()
+            self.limit_disk(1 << 20)
+            self.retry()
+        self.assertEqual(path.read_bytes(), LINE + b"\n")
+
+    def test_stop_on_a_full_disk(self) -> None:
+        service = self.start("/dev/full")
+        for _ in range(3):
+            service.write(LINE)
+            self.worker.drain()
+        with capturedLogs() as events:
+            service.stopService()
+            self.worker.drain()
+        self.assertEqual(([event["count"] for event in events], self.clock.getDelayedCalls()), ([3], []))
+
+    def test_line_that_a_crash_has_cut(self) -> None:
+        path = Path(self.mktemp())
+        path.write_bytes(b"first\nsec")
+        self.start(str(path)).write(b"third")
+        self.worker.drain()
+        self.assertEqual(path.read_bytes(), b"first\nsec\nthird\n")
 
     def test_stop(self) -> None:
         """All accepted lines are written first."""
