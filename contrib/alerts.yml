@@ -110,7 +110,8 @@ groups:
 
       - alert: KVLeaderChanges
         # Fires when the leader has changed 5 times in 15 minutes.
-        expr: max by (job) (increase(etcd_server_leader_changes_seen_total[15m])) >= 5
+        # A member also counts the first leader that it finds after its start.
+        expr: max by (job) (increase(clamp_min(etcd_server_leader_changes_seen_total - 1, 0)[15m:1m])) >= 5
         labels:
           severity: warning
         annotations:

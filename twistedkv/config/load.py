@@ -252,6 +252,9 @@ def _replace_unusable(values: dict[str, Any], settings: Mapping[str, RawSetting]
         use("self_signed_cert_validity", str(_MAX_CERTIFICATE_YEARS), "is too many years")
     if values["metrics"] not in ("basic", EXTENSIVE):
         use("metrics", "basic", f"is neither basic nor {EXTENSIVE}")
+    if ignored := ", ".join(values["log_rotation_config_json"].ignored):
+        source = settings["log-rotation-config-json"].source
+        _log.warn("{source} has settings that have no effect: {names}", source=source, names=ignored)
     suites = settings["cipher-suites"]
     if fixed := sorted(types.FIXED_CIPHERS.intersection(types.parse_names(suites.text))):
         _log.warn("{source} has suites that have no effect: {names}", source=suites.source, names=", ".join(fixed))

@@ -547,8 +547,8 @@ class Config:
     )
     log_rotation_config_json: types.LogRotation = _monitoring(
         types.ROTATION,
-        "Size in MB at which a log file is rotated, and number of old files to keep; 0 keeps all. etcd's other "
-        "settings are ignored.",
+        "`maxsize` is the size in MB at which a log file is rotated. A rotation then keeps at most `maxbackups` old "
+        "files, and none older than `maxage` days; 0 keeps all. Other settings, such as `compress`, cause a warning.",
         default='{"maxsize": 100, "maxbackups": 0}',
     )
     metrics: str = _monitoring(

@@ -92,18 +92,22 @@ class LogRotation(NamedTuple):
     """When a log file is rotated automatically."""
 
     max_bytes: int
-    max_files: int | None  # The number of rotated files to keep; None keeps all.
+    max_files: int  # The number of rotated files to keep; 0 keeps all.
+    max_age_s: int  # Older files are deleted at a rotation; 0 keeps all.
+    ignored: tuple[str, ...]  # The settings that have no effect.
 
 
 def parse_rotation(text: str) -> LogRotation:
-    """Parse etcd's settings for log files: a JSON object with ``maxsize`` in MB and ``maxbackups``."""
+    """Parse etcd's settings for log files: a JSON object with ``maxsize`` in MB, ``maxbackups`` and ``maxage``."""
     settings = json.loads(text)
     if not isinstance(settings, dict):
         raise ValueError
-    max_mb, max_files = (settings.get(key, 0) for key in ("maxsize", "maxbackups"))
+    max_mb, max_files = (settings.pop(key, 0) for key in ("maxsize", "maxbackups"))
     if not isinstance(max_mb, int) or not isinstance(max_files, int) or min(max_mb, max_files) < 0:
         raise ValueError("maxsize and maxbackups must be numbers")
-    return LogRotation((max_mb or 100) << 20, max_files or None)  # 100 MB is lumberjack's default.
+    max_days = settings.pop("maxage") if type(settings.get("maxage")) is int else 0
+    ignored = tuple(key for key, value in settings.items() if value)
+    return LogRotation((max_mb or 100) << 20, max_files, max_days * 86_400, ignored)  # 100 MB is lumberjack's default.
 
 
 def parse_size(text: str) -> int:

@@ -30,16 +30,17 @@ class AppendedFile:
     """Appends to the file at a path. After that was moved, it uses the new file, or the old one if it cannot.
 
     Args:
-        rotation: the size in bytes at which the file is rotated, and the number of old files to keep.
+        rotation: the size in bytes at which the file is rotated, and the number and the age in seconds of the old files
+            to keep. 0 means no limit.
         restricts: make an existing file private if everybody has access to it.
         owner: the user that this process is about to become. It gets a new file, because logrotate copies the owner.
     """
 
     def __init__(
-        self, path: str, rotation: tuple[int, int | None] | None = None, *, restricts: bool = False, owner: int = -1
+        self, path: str, rotation: tuple[int, int, int] | None = None, *, restricts: bool = False, owner: int = -1
     ) -> None:
         self._path = os.path.abspath(path)
-        self._max_bytes, self._max_files = rotation or (0, None)
+        self._max_bytes, self._max_files, self._max_age_s = rotation or (0, 0, 0)
         self._restricts = restricts
         self._root = os.stat("/")
         self._lock = RLock()
@@ -81,10 +82,10 @@ class AppendedFile:
         """Do nothing, because there is no buffer."""
 
     def rotate(self) -> None:
-        """Start a new file. The old one gets the suffix ``.1``, unless another program has already rotated it."""
+        """Start a new file. The old one gets the suffix ``.1``, unless logrotate has just left an empty file."""
         with self._lock:
             self._follow()
-            if not self._was_rotated:
+            if self._size_bytes or not self._was_rotated:
                 self._begin_next()
             self._was_rotated = False
 
@@ -146,7 +147,8 @@ class AppendedFile:
             # If the file cannot be renamed, as at a mount point, the older ones must stay.
             os.rename(path, f"{path}.rotating")
             for number in sorted(numbers, reverse=True):
-                if self._max_files is not None and number >= self._max_files:
+                age_s = time.time() - os.lstat(f"{path}.{number}").st_mtime  # noqa: TID251 - files have real times
+                if 0 < self._max_files <= number or 0 < self._max_age_s < age_s:
                     os.remove(f"{path}.{number}")
                 else:
                     os.rename(f"{path}.{number}", f"{path}.{number + 1}")

@@ -108,11 +108,12 @@ tests:
         eval_time: 50m
         exp_samples: [{labels: '{alertname="KVMemberBehind",job="kv",instance="c"}', value: 1}]
 
-  - name: The leader changes every other minute; elsewhere, each of three members was restarted once
+  - name: The leader changes every other minute; elsewhere, each of three members was restarted once, or one three times
     interval: 1m
     input_series:
       - {series: 'etcd_server_leader_changes_seen_total{job="kv",instance="a"}', values: 1+0x10 1 1 2 2 3 3 4 4 5 5 6 6 7 7}
       - {series: 'etcd_server_leader_changes_seen_total{job="other",instance="a"}', values: 7+0x10 8 8 9 9 0 1 1 1 1 1 1 1 1 1}
+      - {series: 'etcd_server_leader_changes_seen_total{job="new",instance="a"}', values: 0+0x10 1 2 0 1 2 0 1 2 0 1 1 1 1 1}
     promql_expr_test:
       - expr: *firing
         eval_time: 24m

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import closing
 from pathlib import Path
 
 from twisted.logger import capturedLogs
@@ -24,19 +25,35 @@ class AppendedFileTests(SynchronousTestCase):
     def test_copytruncate(self) -> None:
         """The file starts at its beginning, and logrotate's signal does not rotate it again."""
         os.truncate(self.path, 0)
-        self.file.write("second")
         self.file.rotate()
+        self.file.write("second")
         self.assertEqual(self.contents(), {"log": "second"})
 
     def test_create(self) -> None:
         """The new file is used at once. Logrotate's signal does not rotate it again, but a later one does."""
         self.path.rename(f"{self.path}.1")
         self.path.touch()
-        self.file.write("second")
         self.file.rotate()
+        self.file.write("second")
         self.assertEqual(self.contents(), {"log": "second", "log.1": "first"})
         self.file.rotate()
         self.assertEqual(self.contents(), {"log": "", "log.1": "second", "log.2": "first"})
+
+    def test_signal_after_a_rotation_without_one(self) -> None:
+        self.path.rename(f"{self.path}.1")
+        self.path.touch()
+        self.file.write("second")
+        self.file.rotate()
+        self.assertEqual(self.contents(), {"log": "", "log.1": "second", "log.2": "first"})
+
+    def test_maximum_age(self) -> None:
+        """A rotation deletes older files, but only its own."""
+        for name, age_s in (("log.1", 50), ("log.2", 150), ("log.gz", 150)):
+            self.path.with_name(name).write_text(name)
+            os.utime(self.path.with_name(name), 2 * (self.path.stat().st_mtime - age_s,))
+        with closing(AppendedFile(str(self.path), (1, 0, 100))) as file:
+            file.write("second")
+        self.assertEqual(self.contents(), {"log": "second", "log.1": "first", "log.2": "log.1", "log.gz": "log.gz"})
 
     def test_new_file_cannot_be_opened(self) -> None:
         """The error is logged once, and lines go to the old file for as long as it lasts."""

@@ -80,7 +80,6 @@ class ProcessLog:
         self._journal = journal
         self._owner = -1 if owner is None else owner
         self._files: list[AppendedFile] = []
-        self._audit_file: os.stat_result | None = None
         self._streams: list[LogStream] = []
         self._previous: dict[int, Any] = {}  # The handlers from before watch(), by signal.
         self._writing = RLock()  # All threads log.
@@ -130,7 +129,7 @@ class ProcessLog:
         return cast(TextIO, self._streams[-1])
 
     def _open(self, path: str) -> AppendedFile:
-        rotation = self._config.log_rotation_config_json if self._config.enable_log_rotation else None
+        rotation = self._config.log_rotation_config_json[:3] if self._config.enable_log_rotation else None
         try:
             file = AppendedFile(path, rotation, restricts=True, owner=self._owner)
         except OSError:
@@ -140,11 +139,6 @@ class ProcessLog:
             file = AppendedFile(str(self._otherwise), rotation, restricts=True, owner=self._owner)
         self._files.append(file)
         return file
-
-    def note_audit_log(self) -> None:
-        """Remember the audit log's file, so that :meth:`rotate` can tell whether another program has replaced it."""
-        with suppress(OSError):
-            self._audit_file = os.stat(self._config.audit_log)
 
     def watch(self, reactor: IReactorFromThreads) -> None:
         """Rotate a log file on SIGHUP, and on SIGUSR1 as twistd does. Earlier handlers are still called."""
@@ -168,13 +162,10 @@ class ProcessLog:
                 signal.signal(number, handler)
 
     def rotate(self) -> None:
-        """Start a new file. The old one gets the suffix ``.1``, unless another program has already moved it."""
-        with suppress(OSError):
-            found = os.stat(self._config.audit_log)
-            if found.st_size and os.path.samestat(found, self._audit_file or found):
-                with closing(AppendedFile(self._config.audit_log, restricts=True)) as audit_log:
-                    audit_log.rotate()  # The member notices that its file was moved.
-        self.note_audit_log()
+        """Start new files; see :meth:`AppendedFile.rotate`. An audit log that exists is always rotated."""
+        if os.path.isfile(self._config.audit_log):
+            with suppress(OSError), closing(AppendedFile(self._config.audit_log, restricts=True)) as audit_log:
+                audit_log.rotate()  # The member notices that its file was moved.
         with self._writing:
             for file in self._files:
                 file.rotate()

@@ -75,7 +75,7 @@ class ThresholdCompaction(PeriodicTask):
         self._revisions = deque([0] * samples, maxlen=samples)
         self._compacted: int | None = None  # The compact revision that the size and ``_found`` refer to.
         self._found = _Reclaimable(0)
-        self._is_defragmenting = False
+        self._defragmenting_since_s: float | None = None
         self._former_since_s = inf  # Since when there has been an alarm of a member that is not in the cluster.
         self._growth_bytes = 0.0  # What was written while the last compaction ran. The next one frees that, too.
 
@@ -107,7 +107,7 @@ class ThresholdCompaction(PeriodicTask):
         used_bytes = self._quota.estimated_bytes - max(size.total - size.held - size.in_use, 0)
         excess_bytes, free_bytes = used_bytes - self._threshold_bytes, self._limit_bytes - used_bytes
         # A defragmentation deletes nothing, so it goes first until half of the space above the threshold is used.
-        if excess_bytes < 0 or (self._is_defragmenting and excess_bytes < free_bytes):
+        if excess_bytes < 0 or (self._defragmenting_since_s is not None and excess_bytes < free_bytes):
             return
         # Rows may take twice their estimated space, so only half of the excess is compacted at a time.
         wanted_bytes, last = step_bytes + excess_bytes / 2 + self._growth_bytes, last_of(self._revisions[0])
@@ -134,8 +134,10 @@ class ThresholdCompaction(PeriodicTask):
         await self._measure()
         self._compacted, self._found = compacted, _Reclaimable(last_of(max(compacted, 0)))
         # SQLite frees no page that still has live rows. A database server's free space does not count anyway.
-        if compacted > 0 and not self._database.is_remote and self._quota.estimated_bytes >= self._threshold_bytes:
-            self._is_defragmenting = True
+        is_needed = compacted > 0 and self._quota.estimated_bytes >= self._threshold_bytes
+        if is_needed and not self._database.is_remote and self._defragmenting_since_s is None:
+            self._defragmenting_since_s = self._clock.seconds()
+            self._member.host.metrics.defragmenting += 1
 
     async def _compact(self, revision: int, second: int, used_bytes: int) -> None:
         request = InternalRaftRequest(compaction=CompactionRequest(revision=revision))
@@ -155,11 +157,17 @@ class ThresholdCompaction(PeriodicTask):
 
     async def _defragment(self) -> None:
         """Continue a defragmentation for a short time, so that it delays no compaction."""
-        end_s = self._clock.seconds() + 0.8 * CHECK_S
-        while self._is_defragmenting and self._clock.seconds() < end_s:
-            self._is_defragmenting = False  # After an error, compactions continue without it.
-            self._is_defragmenting = not await self._database.run(lambda backend: backend.defragment())
-            if not self._is_defragmenting:
+        metrics, end_s = self._member.host.metrics, self._clock.seconds() + 0.8 * CHECK_S
+        while (began_s := self._defragmenting_since_s) is not None and self._clock.seconds() < end_s:
+            has_ended = True  # After an error, compactions continue without it.
+            try:
+                has_ended = await self._database.run(lambda backend: backend.defragment())
+            finally:
+                if has_ended:
+                    self._defragmenting_since_s = None
+                    metrics.defragmenting -= 1
+            if has_ended:
+                metrics.backend_defrag.observe(self._clock.seconds() - began_s)
                 await self._measure()
 
     async def _clear_alarms(self) -> None:

@@ -143,17 +143,22 @@ class LogTests(SynchronousTestCase):
         self.assertEqual(path.read_text(), "second\n")
         self.assertEqual(path.stat().st_mode & 0o777, 0o600)
 
-    def test_audit_log_is_not_rotated_twice(self) -> None:
-        """A signal after logrotate's `create` or `copytruncate` renames nothing."""
+    def test_audit_log_is_always_rotated(self) -> None:
+        """It may be empty, and another program may have replaced it."""
         path = self.path.with_name("audit")
-        path.write_text("first")
         log = ProcessLog(load_config({"audit-log": str(path)}, {}))
-        log.note_audit_log()
-        path.rename(f"{path}.1")
-        for content in ("second", ""):
-            path.write_text(content)
+        for content in ("first", "", "second"):
+            path.with_name("new").write_text(content)
+            path.with_name("new").rename(path)
             log.rotate()
-            self.assertEqual(path.with_name("audit.1").read_text(), "first")
+            self.assertEqual((path.read_text(), path.with_name("audit.1").read_text()), ("", content))
+
+    def test_settings_of_the_rotation(self) -> None:
+        settings = '{"maxage": 7, "compress": true, "localtime": false}'
+        with capturedLogs() as events:
+            config = load_config({"enable-log-rotation": "true", "log-rotation-config-json": settings}, {})
+        self.assertEqual(config.log_rotation_config_json.max_age_s, 7 * 86_400)
+        self.assertEqual([event["names"] for event in events], ["compress"])
 
     def test_twist(self) -> None:
         """The file of `twist --log-file` keeps its mode, and continues after a rotation."""

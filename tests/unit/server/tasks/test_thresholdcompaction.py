@@ -171,9 +171,13 @@ class ThresholdTests(WiredCase):
         backend.open()
         self.addCleanup(backend.close)
         self.begin(4 * QUOTA, backend=backend)
+        gauges, defragment = set(), backend.defragment
+        self.patch(backend, "defragment", lambda: gauges.add(self.metrics.defragmenting) or defragment())
         for number in range(48):
             keys = [key for each in range(100) for key in (b"k", b"%d %d" % (number, each))]
             self.done(*(self.own.put(key, bytes(350)) for key in keys))
             self.run_for(1.5)
             self.assertLess(self.quota.estimated_bytes, 3.6 * QUOTA)
         self.assertGreater(self.store.revision - self.store.compacted, 2000)
+        self.until(lambda: not self.metrics.defragmenting)
+        self.assertEqual(gauges, {1})
