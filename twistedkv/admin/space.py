@@ -9,6 +9,7 @@ from twistedkv.admin.ages import age_text
 from twistedkv.admin.facts import ClusterFacts, Finding, MemberFacts, Severity, only_on, with_status
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.storage.volumes import volume_warning
 
 _FULL: Final = 0.8  # A warning is given when this fraction of the quota is used.
 # A warning is given when more than this fraction of the files is unused, and that is also more than the same fraction
@@ -90,7 +91,7 @@ def _check_history(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def check_space(facts: ClusterFacts) -> Iterator[Finding]:
-    """Report databases that are nearly full, or bloated."""
+    """Report databases that are nearly full, bloated, or on too small a volume."""
     yield from _check_history(facts)
     highest = 0.0
     measured = []
@@ -103,6 +104,8 @@ def check_space(facts: ClusterFacts) -> Iterator[Finding]:
         if share >= max(_FULL, member.metrics.get(THRESHOLD, 0) / 100):
             text = f"{member.label} uses {share:.0%} of its quota of {size_text(int(quota))}"
             yield Finding(Severity.WARNING, text, _advice_to_make_room(member, status, facts))
+        if member.inspection is not None and (warning := volume_warning(member.inspection.volume_bytes, int(quota))):
+            yield Finding(Severity.WARNING, f"the volume of {member.label} {warning[0]}", warning[1])
         wasted = status.dbSize - status.dbSizeInUse
         if wasted > _WASTED * status.dbSize and (wasted > _WASTED_BYTES or wasted > _WASTED * quota > 0):
             text = f"{size_text(wasted)} of the {size_text(status.dbSize)} in the database of {member.label} are unused"

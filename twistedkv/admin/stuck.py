@@ -10,9 +10,12 @@ from twistedkv.admin.facts import ClusterFacts, Finding, MemberFacts, Severity, 
 from twistedkv.errors import APPLY_WAITS, DATABASE_FAILS, INSTALLS_SNAPSHOT, LOG_FAILS
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.storage.backend import BACKLOG_BYTES, BACKLOG_ROWS
+from twistedkv.storage.volumes import MUST_BE_FREE
 
-# These phrases occur in the errors of the operating system, SQLite, PostgreSQL and MySQL.
-_DISK_FULL: Final = re.compile(r"no space left|disk (is )?full|table .* is full|disk quota exceeded", re.IGNORECASE)
+# These phrases occur in the errors of members, the operating system, SQLite, PostgreSQL and MySQL.
+_DISK_FULL: Final = re.compile(
+    rf"{MUST_BE_FREE}|no room|no space left|disk (is )?full|table .* is full|disk quota exceeded", re.IGNORECASE
+)
 _DISK_FULL_ADVICE: Final = (
     "Find the full disk with `df -h`, and enlarge it or delete other files, but none of the member's. It then recovers "
     "without a restart. If the database itself has filled the disk, see tkv help maintenance"
@@ -29,7 +32,10 @@ def check_stuck(facts: ClusterFacts) -> Iterator[Finding]:
     stuck = [member.label for member in facts.members if member.is_stuck and not member.is_learner]
     if up - len(stuck) < quorum <= up and voters > 1:
         text = f"{up - len(stuck)} of {voters} voting members can write and apply changes, but {quorum} are needed"
-        advice = f"Repair {' or '.join(stuck)}. Until then, writes fail, at the latest when their buffers are full"
+        advice = (
+            f"Follow the advice for {' or '.join(stuck)}. Until then, writes fail, at the latest when their buffers "
+            "are full"
+        )
         yield Finding(Severity.PROBLEM, text, advice)
         return  # That explains why requests fail at the other members.
     for member in facts.members:

@@ -82,6 +82,9 @@ class Capabilities(NamedTuple):
     # Whether several database servers accept writes while this member keeps running. It is called on another thread.
     has_several_primaries: Annotated[Callable[[], bool], Exposes.NOTHING] = lambda: False
 
+    # The size of the volume of a database on this machine, for a warning if it is too small; 0 if it is unknown.
+    volume_bytes: Annotated[Callable[[], int], Exposes.NOTHING] = lambda: 0
+
     @classmethod
     def of(cls, backend: Backend) -> Capabilities:
         """The capabilities that ``backend`` declares, and the defaults for the others."""

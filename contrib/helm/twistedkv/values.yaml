@@ -12,7 +12,8 @@ shrinkFrom: 0  # the former number, to confirm that you have removed the surplus
 # pod's kv-N.kv, each also with .NAMESPACE, .NAMESPACE.svc and .NAMESPACE.svc.cluster.local.
 clusterDomain: cluster.local
 
-# The size and class of the members' volumes. An empty class means the default.
+# The size and class of the members' volumes. An empty class means the default. The default quota of 2 GiB needs 8Gi;
+# for other quotas, see `tkv help maintenance`.
 volume:
   size: 10Gi
   storageClass: ""

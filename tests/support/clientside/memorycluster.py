@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
+from math import ceil
 from random import Random
 from typing import Any, TypeVar
 
@@ -117,6 +118,13 @@ class MemoryCluster:
             self.reactor.advance(step_s)
             if is_due:  # otherwise the connections are still idle
                 self.pump()
+
+    def suspend_clients(self, seconds: float) -> None:
+        """Let time pass without running any timer. Only the leader's lease clock does not see a pause."""
+        steps = ceil(seconds / _STEP_S)
+        for _ in range(steps):
+            self.reactor.rightNow += seconds / steps
+            self.member.member.requests.leases.tick()
 
     def close(self) -> None:
         """Stop all servers for good."""

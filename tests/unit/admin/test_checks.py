@@ -15,8 +15,10 @@ from twistedkv.admin.facts import ClusterFacts, MemberFacts
 from twistedkv.admin.probe import STANDBY_WAITS, MetricsResponse, ScrapedMetrics, skew_s
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import APPLY_WAITS, DATABASE_FAILS, INSTALLS_SNAPSHOT, LOG_FAILS, MEMBER_WAITS
+from twistedkv.pb.diagnosis_pb2 import InspectResponse
 from twistedkv.pb.rpc_pb2 import CORRUPT, NOSPACE, AlarmMember, DowngradeInfo, ResponseHeader
 from twistedkv.server.persistence.database import BACKLOG_BYTES, BACKLOG_ROWS
+from twistedkv.storage.volumes import space_text
 
 _NOW = datetime(2026, 1, 2, tzinfo=UTC)
 _SYNC = "etcd_disk_wal_fsync_duration_seconds"
@@ -169,6 +171,7 @@ class CheckTests(SynchronousTestCase):
         for error, is_full in (
             (f"{LOG_FAILS}: /kv/wal: No space left on device", True),
             (f"{DATABASE_FAILS}: sqlite:////kv: database or disk is full", True),
+            (f"{DATABASE_FAILS}: disk I/O error; {space_text('.', 1 << 20)}", True),
             (f"{DATABASE_FAILS}: The table 'kv' is full", True),
             (f"{DATABASE_FAILS}: connection refused", False),
         ):
@@ -283,6 +286,16 @@ class CheckTests(SynchronousTestCase):
         (advice,) = (finding.advice for finding in findings if "tkv alarm" in finding.advice)
         self.assertIn("tkv defrag", advice)
         self.assertNotIn("tkv compaction", advice)
+
+    def test_small_volume(self) -> None:
+        """Earlier releases and database servers report a size of 0."""
+        quota = probe_of({"etcd_server_quota_backend_bytes": 2 << 30})
+        members = [
+            replace(member(number, quota), inspection=InspectResponse(volume_bytes=size_gib << 30))
+            for number, size_gib in ((1, 7), (2, 4), (3, 0))
+        ]
+        (text,) = (each for each in self.found(*members) if "volume" in each)
+        self.assertRegex(text, "^warning: .* m2 has 4096 MiB")
 
     def test_bloat_does_not_count_against_the_quota(self) -> None:
         """Files that are larger than the quota cause only the warning about their unused part."""

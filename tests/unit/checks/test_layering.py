@@ -16,8 +16,8 @@ from tests import ROOT
 ORDER = {
     "twistedkv": "errors commanderrors plurals lateimports files scheduling gocompat pb config raft storage "
     "plugins state protocols client keyspace agent server quotas admin api console app setup cli embed testing",
-    "twistedkv.storage": "optional backend checksums keyring columns interfaces urls paging previous lookups mvcc wal "
-    "sql mysql postgresql",
+    "twistedkv.storage": "optional volumes backend checksums keyring columns interfaces urls paging previous lookups "
+    "mvcc wal sql mysql postgresql",
     "twistedkv.agent": "messages retries reads listening nodes http dns supervisor templates environment "
     "servicefile registration",
     "twistedkv.agent.dns": "wire hosts answers responder udp service",

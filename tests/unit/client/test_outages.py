@@ -115,7 +115,7 @@ class LeadingTests(OutageCase):
 
         running = self.begin(leading.run(work))
         self.cluster.advance(1)
-        self.cluster.reactor.rightNow += TTL_S
+        self.cluster.suspend_clients(TTL_S)
         asking.callback(None)
         self.assertEqual(len(revisions), 1)
         self.assertNoResult(running)

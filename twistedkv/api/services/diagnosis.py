@@ -20,7 +20,7 @@ from twistedkv.server.diagnosis.links import LinkTester
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.state.apply import Applier
-from twistedkv.storage.backend import BackendError
+from twistedkv.storage.backend import Backend, BackendError
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import Keyring
 
@@ -88,21 +88,24 @@ class DiagnosisService:
             has_remote_database=self.database.is_remote,
             has_remote_log=self.database.is_remote and config.log_in_storage,
         )
-        if self.applier.auth.is_admin(call.caller):
-            response.oldest_transaction = await self._oldest_transaction()
+        await self._ask_database(self.applier.auth.is_admin(call.caller), response)
         if self.keyring is not None:
             response.key = self.keyring.current
             response.keys.extend(self.keyring.ids)
         return self.headers.now() + response.SerializeToString()
 
-    async def _oldest_transaction(self) -> str:
-        """The oldest transaction in the database; empty if the database fails, which the member's status reports."""
+    async def _ask_database(self, is_admin: bool, response: InspectResponse) -> None:
+        """Add what the database knows, unless it fails, which the member's status reports."""
+
+        def ask(backend: Backend) -> tuple[int, str]:
+            capabilities = Capabilities.of(backend)
+            return capabilities.volume_bytes(), capabilities.oldest_transaction() if is_admin else ""
+
         if self.database.silent_s < DATABASE_TIMEOUT_S:  # Otherwise calls would pile up behind the one that hangs.
-            asking = self.database.run(lambda backend: Capabilities.of(backend).oldest_transaction())
             with suppress(BackendError, TimeoutError):
-                oldest: str = await asking.addTimeout(DATABASE_TIMEOUT_S, self.database.clock)
-                return "".join(filter(str.isprintable, oldest))  # Other users choose the names in it.
-        return ""
+                asking = self.database.run(ask).addTimeout(DATABASE_TIMEOUT_S, self.database.clock)
+                response.volume_bytes, oldest = await asking
+                response.oldest_transaction = "".join(filter(str.isprintable, oldest))  # Others choose the names in it.
 
     async def _rehearse(self, call: Call) -> bytes:
         wait_s = RehearseRequest.FromString(call.message).patience_seconds

@@ -39,6 +39,7 @@ from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.consistency import times_repair
 from twistedkv.storage.mvcc.index import KeyIndex
+from twistedkv.storage.volumes import volume_warning
 from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALLocation, WALMissingError
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.files import RecoveredLog
@@ -180,6 +181,8 @@ class StorageService(Service):
                 index=applied.index,
             )
         _log_cache_size(config, loaded.store.index)
+        if warning := volume_warning(self._capabilities.volume_bytes(), config.quota_backend_bytes):
+            _log.warn("the volume of the database {problem}. {advice}", problem=warning[0], advice=warning[1])
         identity = Metadata.FromString(recovered.metadata)
         self.contents = MemberStorage(
             identity.NodeID, identity.ClusterID, backend, loaded, open_wal.wal, recovered, keyring, identity.History

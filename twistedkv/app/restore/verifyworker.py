@@ -25,7 +25,6 @@ from twistedkv.app.data.directory import DataDirectoryError
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.restore.pointintime import BackupSource, verify
 from twistedkv.config.memory import free_memory_bytes
-from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb.diagnosis_pb2 import Rehearsal
 from twistedkv.scheduling.commands import run_command
 from twistedkv.server.backup.archive import open_store
@@ -42,6 +41,7 @@ from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.storage.backend import BackendError, DamagedError
 from twistedkv.storage.encryption.sources import read_keyring
 from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.volumes import space_text
 from twistedkv.storage.wal.files import SEGMENT_BYTES
 from twistedkv.storage.wal.format import WALError
 
@@ -63,7 +63,7 @@ def run_verify_worker(job: VerifyJob, interrupted: Event) -> Rehearsal:
         directory.mkdir(0o700)
         needed_bytes = _COPIES * job.database_bytes + SEGMENT_BYTES + MIN_FREE_DISK_BYTES
         if shutil.disk_usage(directory).free < needed_bytes:
-            return not_tested(f"that needs {size_text(needed_bytes)} of free space in {directory.parent}")
+            return not_tested(f"{directory.parent} has too little free space: {space_text(directory, needed_bytes)}")
         (directory / _JOB_NAME).write_text(json.dumps(job._asdict()))
         command = [sys.executable, "-c", _START, str(directory / _JOB_NAME), *map(str, sys.path)]
         ended = run_command(command, timeout_s=LIMIT_S, interrupted=interrupted, keeps_output=True)

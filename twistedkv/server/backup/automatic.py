@@ -16,11 +16,8 @@ is good. A member's metrics describe the newest backup in its directory, whichev
 
 from __future__ import annotations
 
-import errno
 import hashlib
 import math
-import os
-import shutil
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -51,6 +48,7 @@ from twistedkv.server.persistence.quota import DatabaseQuota
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import META_PARENT
 from twistedkv.storage.backend import BackendError, Bucket
+from twistedkv.storage.volumes import require_space
 
 CHECKS_PER_INTERVAL: Final = 20
 MAX_CHECK_S: Final = 60.0  # The longest time between two checks of the directory.
@@ -377,13 +375,11 @@ class AutoBackup(PeriodicTask, Collector):
         store = self.archive.store
         if isinstance(store, DirectoryStore):
             with explained(store.path):
-                if shutil.disk_usage(store.path).free < size_bytes:
-                    raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+                require_space(store.path, size_bytes, "a backup")
                 if store.path.stat().st_dev == self.data_dir.stat().st_dev:
                     needed_bytes += size_bytes
         with explained(self.data_dir):
-            if shutil.disk_usage(self.data_dir).free < needed_bytes:
-                raise OSError(errno.ENOSPC, "not enough space for a temporary copy of the database")
+            require_space(self.data_dir, needed_bytes, "a temporary copy of the database and a reserve of its size")
 
     def _write(self, copy: StateCopy, snapshot: PendingSnapshot) -> _Stored:
         backup = self.archive.add(snapshot, self._with_checksum(copy))

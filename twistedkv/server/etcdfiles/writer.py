@@ -16,6 +16,7 @@ Sources of the buckets: etcd ``server/mvcc/buckets/bucket.go``, ``server/etcdser
 
 from __future__ import annotations
 
+import errno
 import json
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -43,6 +44,7 @@ from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.mvcc.encoding import REVISION, encode_columns, revision_keys
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION
 from twistedkv.storage.paging import RowColumns, scan_columns
+from twistedkv.storage.volumes import space_text
 
 # One step copies this many rows, records or times. That takes about 10 ms, during which other calls have to wait.
 ROWS_AT_A_TIME: Final = 2_000
@@ -239,8 +241,11 @@ async def copy_state(
                 return copy
             if pause_s:
                 await deferLater(state.database.clock, pause_s)
-    except BaseException:
+    except BaseException as error:
         copy.discard(state.database)
+        if isinstance(error, OSError) and error.errno == errno.ENOSPC:
+            space = await state.database.run(lambda backend: space_text(directory, backend.size().in_use))
+            raise OSError(error.errno, f"{error.strerror}; {space}") from error
         raise
     finally:
         state.sweeper.release()

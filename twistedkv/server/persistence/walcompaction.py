@@ -28,7 +28,7 @@ from twistedkv.storage.wal.base import DurableWAL
 
 # This many bytes of applied entries are kept for followers. A follower that needs older entries gets a snapshot.
 CATCH_UP_BYTES = 16 << 20
-WAL_BYTES = 256 << 20  # The WAL is truncated after this size even if it has few entries.
+WAL_BYTES = 256 << 20  # The WAL is truncated after this size even if it has few entries; see DurableWAL.scale.
 REMOTE_WAL_BYTES = 16 << 20  # The limit for a WAL on a server, which a standby must read before it can take over.
 # Applying pauses if the WAL has grown by this much and cannot be truncated. Entries that change little do not fill the
 # backlog of the database, so without this limit they could fill the disk while the database is down.
@@ -70,7 +70,9 @@ class WALCompactor:
     memory: MemoryLimit = UNLIMITED
 
     def __post_init__(self) -> None:
-        self._wal_bytes = REMOTE_WAL_BYTES if self.writer.wal.is_remote else self.memory.scaled(WAL_BYTES)
+        wal = self.writer.wal
+        local_bytes = min(self.memory.scaled(WAL_BYTES), int(WAL_BYTES * wal.scale))
+        self._wal_bytes = REMOTE_WAL_BYTES if wal.is_remote else local_bytes
         self._trim_bytes = self.memory.scaled(CATCH_UP_BYTES)
         # At the start, the log in memory has the same entries as the WAL.
         entries = self.raft_log.slice(self.raft_log.compacted + 1, self.raft_log.last_index)
@@ -93,7 +95,7 @@ class WALCompactor:
     @property
     def behind(self) -> bool:
         """Whether the WAL is so long that applying must pause until :meth:`check` has truncated it."""
-        return self.untruncated_bytes > MAX_WAL_BYTES
+        return self.untruncated_bytes > MAX_WAL_BYTES * self.writer.wal.scale
 
     def always_keeps_after(self, index: int) -> bool:
         """Whether the entries after ``index`` are so few that they stay in memory without a :meth:`hold`."""
@@ -134,7 +136,7 @@ class WALCompactor:
         if (
             applied - self._snapshot_index >= self.snapshot_count
             or written_bytes - self._snapshot_bytes > self._wal_bytes
-            or written_bytes - self._truncated_bytes > MAX_WAL_BYTES
+            or written_bytes - self._truncated_bytes > MAX_WAL_BYTES * self.writer.wal.scale
         ):
             Deferred.fromCoroutine(self._release(describe(), self.keep_previous))
 

@@ -368,6 +368,9 @@ class SQLBackend:
                 self._dialect.check_defragmented(connection, self._usage.measure(connection, self._newest))
             return is_done
 
+    def volume_bytes(self) -> int:
+        return self._dialect.volume_bytes()
+
     def oldest_transaction(self) -> str:
         with self._connected() as connection:
             return self._dialect.oldest_transaction(connection)

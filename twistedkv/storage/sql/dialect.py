@@ -420,6 +420,10 @@ class Dialect(ABC):
         """With :attr:`keeps_dead_rows`, the approximate space of a row with these binary columns."""
         return sum(map(func.octet_length, columns), constant(ROW_BYTES))
 
+    def volume_bytes(self) -> int:
+        """See :attr:`~twistedkv.storage.capabilities.Capabilities.volume_bytes`."""
+        return 0
+
     def oldest_transaction(self, connection: Connection) -> str:
         """See :class:`~twistedkv.storage.capabilities.Capabilities`."""
         return ""

@@ -54,6 +54,7 @@ from twistedkv.storage.sql.remote.lockretry import LockRetry
 from twistedkv.storage.sql.repacking import Repacker
 from twistedkv.storage.sql.schema import DELETED, key_revisions, metadata, revisions
 from twistedkv.storage.sql.views.sqlite import SQLiteExpressions
+from twistedkv.storage.volumes import log_scale, space_text, volume_bytes
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
 
 CACHE_KIB = 16 * 1024
@@ -62,6 +63,7 @@ CACHE_KIB = 16 * 1024
 CHECKPOINT_BYTES = 4 * 1024 * 1024
 WAL_LIMIT_BYTES = 32 * 1024 * 1024  # The -wal file is truncated to this size after a huge transaction.
 # This much disk space must be free beyond the -wal file's size, which is enough for two large transactions.
+# It is less on a small volume.
 ROOM_BYTES = 256 * 1024 * 1024
 REPACK_ROOM_BYTES = 16 * 1024 * 1024  # Repacking can add this much to the -wal file before a checkpoint.
 READER_WAIT_S = 2.0  # How long a defragmentation waits for readers. etcdctl gives up after 5 seconds.
@@ -336,6 +338,9 @@ class SQLite(SeekingDialect):
     def oldest_transaction(self, connection: Connection) -> str:
         return self._readers()
 
+    def volume_bytes(self) -> int:
+        return volume_bytes(os.path.dirname(self._path))
+
     def defragment(self, connection: Connection) -> bool:
         # Free pages are released first, because the disk may be full.
         if self._lock_retry.is_pausing() or not self._release_pages(connection):
@@ -397,7 +402,7 @@ class SQLite(SeekingDialect):
         with self._outside_transaction(connection):
             if not self._is_vacuumed:
                 if self._free_bytes() < (needed := 2 * self.stored_bytes(connection)):
-                    raise BackendError(f"{self.display_url}: rewriting the file needs {(needed >> 30) + 1} GB of room")
+                    raise BackendError(f"{self.display_url}: no room to rewrite the file; {self._space_text(needed)}")
                 connection.exec_driver_sql("VACUUM")
                 self.files.note_content(self.stored_bytes(connection))
             self._is_vacuumed = True
@@ -465,13 +470,13 @@ class SQLite(SeekingDialect):
         wal_bytes = self._wal_bytes()
         if wal_bytes <= WAL_LIMIT_BYTES:
             return
-        needed_bytes = wal_bytes + ROOM_BYTES
+        needed_bytes = self._needed_bytes()
         if self._free_bytes() < needed_bytes:
             readers = self._readers()
             why = f", and {readers} has an open read transaction" if readers else ""
             raise BackendError(
                 f"{self.display_url}: the disk has no room for a larger -wal file{why}; "
-                f"{needed_bytes >> 20} MB must be free"
+                f"{self._space_text(needed_bytes)}"
             )
 
     def _checkpoint_if_due(self, connection: Connection) -> None:
@@ -548,6 +553,13 @@ class SQLite(SeekingDialect):
     def _free_bytes(self) -> int:
         return shutil.disk_usage(os.path.dirname(self._path)).free
 
+    def _needed_bytes(self) -> int:
+        """The free space with which writes continue."""
+        return self._wal_bytes() + int(ROOM_BYTES * log_scale(self.volume_bytes()))
+
+    def _space_text(self, needed_bytes: int) -> str:
+        return space_text(os.path.dirname(self._path), needed_bytes)
+
     def _warn_of_large_wal(self, wal_bytes: int) -> None:
         """Warn about a -wal file that cannot be truncated, and again each time it has doubled."""
         if wal_bytes >= 2 * max(self._warned_bytes, WAL_LIMIT_BYTES):
@@ -591,6 +603,11 @@ class SQLite(SeekingDialect):
         if code == sqlite3.SQLITE_BUSY:
             return "another program has locked this database", ""
         reason, advice = super()._reason_and_advice(cause)
+        with suppress(OSError):
+            # SQLite reports an I/O error if it cannot extend the -shm file.
+            limits = {sqlite3.SQLITE_FULL: self._needed_bytes(), sqlite3.SQLITE_IOERR: CHECKPOINT_BYTES}
+            if code in limits and self._free_bytes() < limits[code]:
+                return reason, f"{ADVICE[sqlite3.SQLITE_FULL]}: {self._space_text(self._needed_bytes())}"
         return reason, ADVICE.get(code, advice)
 
 

@@ -35,6 +35,7 @@ from twisted.logger import Logger
 
 from twistedkv.files.private import make_directory
 from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.volumes import log_scale, space_text, volume_bytes
 from twistedkv.storage.wal.base import (
     DiskFullError,
     DurableWAL,
@@ -130,7 +131,8 @@ class WAL(DurableWAL):
         self._directory = directory
         self._paths = (directory, directory.absolute())  # The working directory may be renamed, or changed.
         self._metadata = metadata
-        self._segment_bytes = segment_bytes
+        self.scale = log_scale(volume_bytes(directory))
+        self._segment_bytes = min(segment_bytes, max(int(SEGMENT_BYTES * self.scale) >> 20, 1) << 20)
         self._disk = disk
         self._nonce = nonce
         self._directory_fd = _lock(directory)
@@ -309,7 +311,10 @@ class WAL(DurableWAL):
             self._disk.sync_data(self._fd)
         except OSError as second:
             return self._fail("undoing a write on a full disk", second)
-        return DiskFullError(f"{self._directory}: {error.strerror}")
+        return self._full(error, max(size, self._segment_bytes))
+
+    def _full(self, error: OSError, needed_bytes: int) -> DiskFullError:
+        return DiskFullError(f"{self._directory}: {error.strerror}; {space_text(self._directory, needed_bytes)}")
 
     def _fail(self, what: str, error: OSError) -> WALFailedError:
         self._failure = f"{self._directory}: {what}: {error.strerror}"
@@ -338,7 +343,7 @@ class WAL(DurableWAL):
                 with suppress(OSError):  # If this fails, the next open deletes the file.
                     temporary.unlink()
             if error.errno in _FULL:
-                raise DiskFullError(f"{self._directory}: {error.strerror}") from error
+                raise self._full(error, size) from error
             raise self._fail("making a segment", error) from error
         try:
             os.rename(temporary, path)

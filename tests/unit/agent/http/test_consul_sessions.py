@@ -201,7 +201,7 @@ class SessionAdoptionTests(SessionsCase):
     def test_long_pause_is_an_absence(self):
         session = self.session()
         self.cluster.advance(2.5)
-        self.cluster.reactor.advance(23)
+        self.cluster.suspend_clients(23)
         self.cluster.advance(3)
         self.assertFalse(self.exists(session))
 

@@ -293,9 +293,11 @@ class StatusTests(MaintenanceCase):
         self.member.add_user("ann")
         self.member.enable_auth()
         self.member.backend.oldest_transaction = lambda: "process 7\x1b"
+        self.member.backend.volume_bytes = lambda: 1 << 40
         request = InspectRequest(skips_links=True)
         for user, expected in (("root", "process 7"), ("ann", "")):
-            self.assertEqual(self.member.answer("Inspect", request, user).oldest_transaction, expected)
+            response = self.member.answer("Inspect", request, user)
+            self.assertEqual((response.oldest_transaction, response.volume_bytes), (expected, 1 << 40))
         self.refuse("oldest_transaction", "connection refused")
         self.assertEqual(self.member.answer("Inspect", request, "root").oldest_transaction, "")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import tempfile
 from random import Random
@@ -15,6 +16,7 @@ from twistedkv.errors import Code, RPCError
 from twistedkv.pb.membership_pb2 import ClusterVersionSetRequest
 from twistedkv.pb.rpc_pb2 import CompactionRequest, PutRequest, SnapshotResponse
 from twistedkv.server.etcdfiles.bbolt import BoltReader
+from twistedkv.server.etcdfiles.writer import StateCopy
 
 
 class SnapshotStreamTests(SynchronousTestCase):
@@ -94,3 +96,12 @@ class SnapshotStreamTests(SynchronousTestCase):
         assert isinstance(error, RPCError)
         self.assertEqual(error.code, Code.INTERNAL)
         self.assertIn("No such file or directory", str(error))
+
+    def test_full_disk(self) -> None:
+        """The error says how much space the copy needs."""
+
+        def fill(_: StateCopy) -> None:
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+        self.patch(StateCopy, "copy_some", fill)
+        self.assertRegex(str(self.member.call("Snapshot").error), r"\d MiB must be free, and \d+ MiB")

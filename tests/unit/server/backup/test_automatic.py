@@ -246,16 +246,16 @@ class AutoBackupTests(WiredCase):
     def test_full_disks(self) -> None:
         """The temporary copy never takes the space that the member needs for its log."""
         usage = shutil.disk_usage(self.shared)
-        self.patch(automatic.shutil, "disk_usage", lambda path: usage._replace(free=2 << 20))
+        self.patch(shutil, "disk_usage", lambda path: usage._replace(free=2 << 20))
         self.cluster(1, backup_dir=str(self.shared), **OPTIONS)
         alone = self.leader()
         self.set_series()
         quota = alone.member.requests.quota
         quota.stop()
-        for size, text in ((1 << 20, "not enough space for a temporary copy"), (3 << 20, "No space left on device")):
+        for size, needed_mib in ((1 << 20, 3), (5 << 20, 5)):  # the data directory is on the same volume
             quota.size = quota.size._replace(total=1 << 40, in_use=size)
             self.back_up(alone).stopService()
-            self.assertIn(text, self.errors[-1])
+            self.assertIn(f"{needed_mib} MiB must be free, and 2 MiB are", self.errors[-1])
             self.assertIn("free some space there", self.errors[-1])
         self.assertEqual(self.files(), [])
 

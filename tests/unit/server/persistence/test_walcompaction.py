@@ -263,6 +263,12 @@ class WALCompactorTests(SynchronousTestCase):
         self.apply(8, 1000)
         self.assertGreaterEqual(len(self.syncs), 2)
 
+    def test_limit_on_a_small_volume(self) -> None:
+        self.patch(self.wal, "scale", 3000 / logcompaction.WAL_BYTES)
+        self.compactor = self.new_compactor()
+        self.apply(8, 1000)
+        self.assertGreaterEqual(len(self.syncs), 2)
+
     def test_limit_of_a_remote_log(self) -> None:
         """A log on a server is kept shorter, so that a standby can read it fast."""
         self.patch(logcompaction, "REMOTE_WAL_BYTES", 3000)

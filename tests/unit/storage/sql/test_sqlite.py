@@ -9,6 +9,7 @@ import signal
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
+from math import ceil
 from pathlib import Path
 
 from twisted.logger import capturedLogs, formatEvent
@@ -164,6 +165,10 @@ class SQLiteTests(WithBackend, OnSQLite, SynchronousTestCase):
         new = [Batch([put(main, b"new%d" % main, bytes(2_000))]) for main in range(1, 301)]
         error = self.assertRaises(BackendError, self.backend.replace, new)
         self.assertEqual(str(error), f"{self.url}: database or disk is full; make room on the disk")
+        small = shutil.disk_usage(".")._replace(total=512 << 20, free=3 << 20)
+        self.patch(shutil, "disk_usage", lambda _: small)
+        error = self.assertRaises(BackendError, self.backend.replace, new)
+        self.assertIn("65 MiB must be free, and 3 MiB", str(error))
         self.assertEqual(self.backend.scan(0, EVERYTHING, 1_000), rows)
         self.assertEqual(len(self.backend.range_at(b"", FROM_KEY, EVERYTHING)), 90)
         connection.exec_driver_sql("PRAGMA max_page_count = 1000000")
@@ -372,7 +377,7 @@ class SQLiteReaderTests(WithBackend, OnSQLite, SynchronousTestCase):
         self.patch(sqlite, "ROOM_BYTES", 1 << 62)  # the disk is almost full
         error = str(self.assertRaises(BackendError, self.write_much, 5_002))
         self.assertIn(f"no room for a larger -wal file, and process {reader.pid} has an open read", error)
-        self.assertTrue(error.endswith(f"; {(self.wal.stat().st_size + (1 << 62)) >> 20} MB must be free"), error)
+        self.assertIn(f"at least {ceil(self.wal.stat().st_size / (1 << 20)) + (1 << 42)} MiB must be free", error)
 
         reader.communicate()
         size = self.backend.size()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -85,6 +86,17 @@ class FaultTests(WALCase):
             self.assertEqual(self.crash().hard_state, HardState(1, 1, 0))
         wal.append(HardState(1, 1, 1), entries(3, 2))
         self.assertEqual(self.crash().entries, entries(1, 4))
+
+    def test_small_volume(self) -> None:
+        """The segments are smaller, and an error asks for the space of one."""
+        usage = shutil.disk_usage(".")._replace(total=512 << 20, free=3 << 20)
+        self.patch(shutil, "disk_usage", lambda _: usage)
+        disk = FaultyDisk()
+        self.opened.append(wal := WAL.create(self.directory, b"", disk=disk, keyring=None))
+        self.assertEqual((wal.scale, self.files()[0].stat().st_size), (0.25, 16 << 20))
+        disk.fail("write", errno.ENOSPC)
+        error = self.assertRaises(DiskFullError, wal.append, None, entries(1, 1))
+        self.assertIn("16 MiB must be free, and 3 MiB", str(error))
 
     def test_full_disk_keeps_a_noted_state(self) -> None:
         """A full disk does not lose a commit index that was only noted."""
