@@ -2,8 +2,8 @@
 
 The copy contains the state at exactly one applied index. First all small tables, including the applied index, are read
 at once, between two batches of writes. Revisions never change after they are written, so they can be read later in
-small steps, with other work of the storage thread in between. Only compaction would delete them, so it pauses
-meanwhile.
+small steps, with other work of the storage thread in between. Only a compaction would delete them, so it waits
+until the copy has passed its revision. If it waited for the whole copy, writes could fill the quota meanwhile.
 
 Additional buckets have the series of the cluster, and say when revisions were reached; etcd ignores them.
 
@@ -33,13 +33,14 @@ from twistedkv.scheduling.slices import SLICE, Steps, at_once, in_slices
 from twistedkv.server.etcdfiles.bbolt import BoltWriter
 from twistedkv.server.etcdfiles.database import KEYS, NUMBER, OWN, RECORDS, TIMES, V2_NODES
 from twistedkv.server.persistence.database import MemberDatabase, MemberState
+from twistedkv.server.persistence.sweeper import CompactionSweeper
 from twistedkv.state.apply import CLUSTER_VERSION, META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED, META_SERIES
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.cluster.versions import major_minor
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
 from twistedkv.state.v2.text import encode
 from twistedkv.state.v2.tree import CLUSTER
-from twistedkv.storage.backend import SUB_BITS, Backend, BackendError, Bucket, TimedBackend, last_of
+from twistedkv.storage.backend import SUB_BITS, Backend, BackendError, Bucket, TimedBackend, last_of, main_of
 from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.mvcc.encoding import REVISION, encode_columns, revision_keys
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION
@@ -79,6 +80,7 @@ class StateCopy:
         self.v2_store = b""  # The v2 store as JSON. It is only set in a copy for a member.
         self.v2_cluster = b""  # Like v2_store, but without clients' keys, for members without the v2 API.
         self.revision = 0
+        self.copied_revision = 0  # The rows and times up to this revision are in the file.
         self.series = ""
         self._file: IO[bytes] = temporary_file(is_encrypted, directory, _BUFFER_BYTES)
         self._writer = BoltWriter(self._file.write)
@@ -156,12 +158,12 @@ class StateCopy:
     def _copy(self, backend: Backend, buckets: dict[str, dict[bytes, bytes]], own: dict[bytes, bytes]) -> Steps[None]:
         for name, records in buckets.items():
             yield from self._copy_records(name, records)
+        if self._with_times and isinstance(backend, TimedBackend):  # These come first, because compactions delete them.
+            yield from self._copy_times(backend)
         if (yield from self._copy_rows(backend)):
             own[b"checked"] = b""
         if self._with_times or not self._for_member:
             yield from self._copy_records(OWN, own)
-        if self._with_times and isinstance(backend, TimedBackend):
-            yield from self._copy_times(backend)
         if backend.records(Bucket.META).get(META_INSTALLED) != self._installed:
             raise BackendError("a snapshot has replaced the state while it was being copied")
         head = self._writer.finish()
@@ -191,6 +193,7 @@ class StateCopy:
             self._writer.extend(revision_keys(columns), encode_columns(columns))
             is_checked = is_checked and _are_consistent(columns)
             first = columns.revisions[-1] + 1
+            self.copied_revision = main_of(first) - 1
             yield
 
     def _copy_times(self, backend: TimedBackend) -> Steps[None]:
@@ -228,17 +231,22 @@ async def copy_state(
         BackendError: the database failed or was stopped, or a snapshot has replaced the state meanwhile.
     """
     copy = StateCopy(directory, with_times, for_member, is_encrypted=state.database.keyring is not None)
+    sweeper = state.sweeper
     try:
-        await state.sweeper.hold_in_turn()
+        await sweeper.hold_in_turn()
     except BaseException:
         copy.close()  # The storage thread has not used it yet.
         raise
+    pin: int | None = None  # This replaces the hold when the copy has passed the compact revision.
     state.database.open_copies.add(copy)
     try:
         await state.database.run_after_flush(copy.begin, int(state.wall_s() * 1e9))
         while wanted():
             if await state.database.run(lambda _: copy.copy_some()):
                 return copy
+            if pin is not None or copy.copied_revision >= max(sweeper.store.compacted, 1):
+                former, pin = pin, sweeper.pin(copy.copied_revision)
+                _release(sweeper, former)
             if pause_s:
                 await deferLater(state.database.clock, pause_s)
     except BaseException as error:
@@ -248,9 +256,16 @@ async def copy_state(
             raise OSError(error.errno, f"{error.strerror}; {space}") from error
         raise
     finally:
-        state.sweeper.release()
+        _release(sweeper, pin)
     copy.discard(state.database)
     return None
+
+
+def _release(sweeper: CompactionSweeper, pin: int | None) -> None:
+    if pin is None:
+        sweeper.release()
+    else:
+        sweeper.unpin(pin)
 
 
 def sorted_keys(records: dict[bytes, bytes]) -> Iterator[bytes]:

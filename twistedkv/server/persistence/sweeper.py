@@ -159,14 +159,17 @@ class CompactionSweeper:
         if not self._holders:
             self._released.fire(None)
 
-    def pin(self) -> int:
+    def pin(self, after: int | None = None) -> int:
         """Keep all rows that can be read now, until the result is passed to :meth:`unpin`.
+
+        With ``after``, which must not be below the compact revision of a running deletion, keep only the later rows.
 
         Unlike holds, pins that overlap cannot stop the sweeper for ever: a pin delays only later compactions. It does
         not prevent a snapshot from replacing the database; see :func:`installed_in`.
         """
-        self._pins[self.store.compacted] += 1
-        return self.store.compacted
+        pin = self.store.compacted if after is None else after
+        self._pins[pin] += 1
+        return pin
 
     def unpin(self, pin: int) -> None:
         """Undo one :meth:`pin`."""

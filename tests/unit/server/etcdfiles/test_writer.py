@@ -32,7 +32,7 @@ from twistedkv.state.v2.records import record_changes
 from twistedkv.state.v2.text import decode
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.state.v2.watch import V2Hub
-from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, Bucket, RevisionRow, pack
+from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, Bucket, RevisionRow, RevisionTime, pack
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.mvcc.encoding import revision_keys
 from twistedkv.storage.mvcc.index import KeyIndex
@@ -144,6 +144,32 @@ class ConsistencyTests(SynchronousTestCase):
             assert node is not None
             self.assertEqual(node.value, str(copy.meta.index))
         self.assertEqual(source.failures, [])
+
+    def test_compaction_follows_the_copy(self) -> None:
+        """It frees space as soon as its rows and times are in the file, long before the copy ends."""
+        self.patch(snapshot, "ROWS_AT_A_TIME", 3)
+        source = Source()
+        for _ in range(100):
+            source.store.begin()
+            source.store.put(b"k", b"v", 0)
+            source.store.end()
+        source.backend.write(source._take())
+        source.backend.write(Batch(times=[RevisionTime(main, main) for main in range(2, 102)]))
+        keys = keys_of(source.backend)
+        copying = ensureDeferred(copy_state(source, Path(os.curdir), lambda: True))
+        source.worker.step()
+        for revision in (10, 40):
+            source.store.compact(revision)
+            swept = source.sweeper.swept(revision)
+            while not swept.called:
+                source.worker.step()
+                source.clock.advance(0.1)
+            self.assertNoResult(copying)
+        source.worker.drain()
+        copy = self.successResultOf(copying)
+        self.addCleanup(copy.close)
+        found = read(copy)
+        self.assertEqual((found[b"key"], len(found[b"twistedkv_times"])), (keys, 101))
 
     def test_etcds_buckets(self) -> None:
         """All buckets of etcd 3.5 exist, with its names and formats."""
