@@ -548,7 +548,8 @@ class Config:
     log_rotation_config_json: types.LogRotation = _monitoring(
         types.ROTATION,
         "`maxsize` is the size in MB at which a log file is rotated. A rotation then keeps at most `maxbackups` old "
-        "files, and none older than `maxage` days; 0 keeps all. Other settings, such as `compress`, cause a warning.",
+        "files, and none older than `maxage` days; 0 keeps all. Other settings, such as `compress`, cause a warning. "
+        "None applies to the audit log.",
         default='{"maxsize": 100, "maxbackups": 0}',
     )
     metrics: str = _monitoring(

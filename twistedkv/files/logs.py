@@ -45,6 +45,7 @@ class AppendedFile:
         self._root = os.stat("/")
         self._lock = RLock()
         self._size_bytes = 0
+        self._begun = b""  # The part of a line with which the file ends after a failed write.
         self._was_rotated = False  # Whether another program has rotated the file since the last call of rotate().
         self._is_outdated = False  # Whether the new file could not be opened.
         if owner >= 0:
@@ -53,22 +54,28 @@ class AppendedFile:
         self._descriptor = self._open()
 
     def write(self, data: bytes | str) -> None:
-        """Append ``data``; text in UTF-8. After a :class:`WriteError`, the file ends with a whole line if it can."""
+        """Append ``data``; text in UTF-8.
+
+        Raises:
+            WriteError: counts only whole lines as written. A line that was begun is continued when it is passed again.
+                It is not removed before the file is closed, because log shippers read a truncated file anew.
+        """
         encoded = data.encode() if isinstance(data, str) else data
         with self._lock:
             self._follow()
             if self._max_bytes and self._size_bytes >= self._max_bytes:
                 self._begin_next()
+            skipped_bytes = len(self._begun) if encoded.startswith(self._begun) else 0
+            self._begun = b""
             try:
-                write_all(self._descriptor, encoded)
+                write_all(self._descriptor, encoded[skipped_bytes:])
             except WriteError as error:
-                whole_bytes = encoded.rfind(b"\n", 0, error.written_bytes) + 1
-                if begun_bytes := error.written_bytes - whole_bytes:
-                    with suppress(OSError):  # A pipe or an append-only file cannot be truncated.
-                        os.ftruncate(self._descriptor, os.fstat(self._descriptor).st_size - begun_bytes)
-                        error.written_bytes = whole_bytes
+                self._size_bytes += error.written_bytes
+                end = skipped_bytes + error.written_bytes
+                error.written_bytes = encoded.rfind(b"\n", 0, end) + 1
+                self._begun = encoded[error.written_bytes : end]
                 raise
-            self._size_bytes += len(encoded)
+            self._size_bytes += len(encoded) - skipped_bytes
 
     def ends_within_line(self) -> bool:
         """Whether the last line is incomplete, as after a power failure."""
@@ -91,7 +98,14 @@ class AppendedFile:
 
     def close(self) -> None:
         """Close the file."""
-        os.close(self._descriptor)
+        self._close(self._descriptor)
+
+    def _close(self, descriptor: int) -> None:
+        begun, self._begun = self._begun, b""
+        if begun:
+            with suppress(OSError):  # A pipe or an append-only file cannot be truncated.
+                os.ftruncate(descriptor, os.fstat(descriptor).st_size - len(begun))
+        os.close(descriptor)
 
     def _open(self) -> int:
         # In a directory like /tmp, Linux refuses O_CREAT for another user's file.
@@ -106,12 +120,13 @@ class AppendedFile:
     def _reopen(self) -> None:
         former, self._descriptor = self._descriptor, self._open()
         self._is_outdated = False
-        os.close(former)
+        self._close(former)
 
     def _follow(self) -> None:
         """Notice a rotation by another program."""
         ours = os.fstat(self._descriptor)
-        self._was_rotated |= ours.st_size < self._size_bytes
+        if ours.st_size < self._size_bytes:
+            self._was_rotated, self._begun = True, b""
         self._size_bytes = ours.st_size
         if not self._was_moved(ours):
             return

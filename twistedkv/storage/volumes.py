@@ -40,7 +40,8 @@ def volume_warning(size_bytes: int, quota_bytes: int) -> tuple[str, str] | None:
     return (
         f"has {size_bytes >> 20} MiB, but a quota of {_mib(quota_bytes)} MiB needs {_mib(needed_bytes)} MiB, so the "
         "disk may fill before the quota does",
-        f"Enlarge the volume, or set --quota-backend-bytes={fitting_bytes >> 20}MiB; see tkv help maintenance",
+        f"Enlarge the volume, or set --quota-backend-bytes={fitting_bytes >> 20}MiB if the database is smaller than "
+        "that; see tkv help maintenance",
     )
 
 

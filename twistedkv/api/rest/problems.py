@@ -135,7 +135,8 @@ _EXPLANATIONS: Final[Mapping[type[KVError], tuple[ProblemKind, str]]] = {
     ),
     errors.NoSpaceError: (
         ProblemKind.NO_SPACE,
-        "The database has reached its quota. Make room as tkv doctor advises, and then run tkv alarm disarm.",
+        "The database has reached its quota, or the disk is full. Make room as tkv doctor advises. If there is an "
+        "alarm, then run tkv alarm disarm.",
     ),
     errors.TooManyRequestsError: (
         ProblemKind.TOO_MANY_REQUESTS,

@@ -90,10 +90,10 @@ class AuditLogService(Service):
     def startService(self) -> None:
         """Open the file for appending; raises OSError if it cannot be written."""
         self._output = _Stream(sys.stdout) if self._path == _STANDARD_OUTPUT else AppendedFile(self._path)
-        if isinstance(self._output, AppendedFile) and self._output.ends_within_line():
-            self._rest = b"\n"
         super().startService()
         self._worker.start()
+        if isinstance(self._output, AppendedFile) and self._output.ends_within_line():
+            self.write(b"")
 
     def write(self, line: bytes) -> bool:
         """Append a line soon. Returns False if it is dropped, because too many lines wait."""

@@ -6,6 +6,7 @@ sends a new snapshot. Source: etcd ``server/etcdserver/api/snap/db.go``.
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Callable
 from contextlib import suppress
@@ -23,6 +24,7 @@ from twistedkv.scheduling.slices import Steps
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.storage.encryption.scratch import create_file
+from twistedkv.storage.volumes import space_text
 
 DIRECTORY: Final = "incoming"  # This directory is inside the data directory.
 MAX_WAITING: Final = 2  # At most this many files wait, each as large as the state. Raft uses the last one.
@@ -100,7 +102,7 @@ class IncomingSnapshot:
 
     def __post_init__(self) -> None:
         self._file: IO[bytes] | None = None
-        self._unsynced_bytes = 0
+        self._received_bytes = self._unsynced_bytes = 0
         self._check_steps = self._examine()
         self._over = False
         self._began_s = perf_counter()
@@ -108,6 +110,7 @@ class IncomingSnapshot:
 
     def write(self, chunk: bytes) -> Deferred[None]:
         """Write a part; fires when it is written, fails if the disk is full."""
+        self._received_bytes += len(chunk)
         return self.incoming.worker.run(self._write, chunk)
 
     def finish(self) -> Deferred[None]:
@@ -133,9 +136,17 @@ class IncomingSnapshot:
         return self._file
 
     def _write(self, chunk: bytes) -> None:
-        self._unsynced_bytes += self._open().write(chunk)
-        if self._unsynced_bytes >= SYNC_BYTES:
-            self._sync()
+        try:
+            self._unsynced_bytes += self._open().write(chunk)
+            if self._unsynced_bytes >= SYNC_BYTES:
+                self._sync()
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            self._discard()
+            # The size of the rest is unknown, and the installation needs as much again.
+            space = space_text(self.path.parent, 2 * self._received_bytes)
+            raise OSError(error.errno, f"{error.strerror}; {space}; allow twice the leader's database") from error
 
     def _sync(self) -> None:
         file = self._open()

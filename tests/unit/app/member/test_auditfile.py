@@ -79,7 +79,7 @@ class AuditLogTests(SynchronousTestCase):
                 accepted += [line] * service.write(line)
                 self.retry()
         self.assertEqual([event["log_level"] for event in events], 2 * [LogLevel.error])
-        self.assertEqual((self.path.read_bytes().splitlines(), accepted), (lines[:2], lines[:11]))
+        self.assertEqual((self.path.stat().st_size, accepted), (2_500, lines[:11]))  # A follower sees no truncation.
         self.limit_disk(1 << 20)
         self.retry()
         self.assertEqual(self.path.read_bytes().splitlines(), accepted)
@@ -97,8 +97,20 @@ class AuditLogTests(SynchronousTestCase):
         self.retry()
         self.assertEqual([old.read_bytes(), self.path.read_bytes()], 2 * [LINE + b"\n"])
 
+    def test_copytruncate_of_a_full_disk(self) -> None:
+        """The line that did not fit begins again. A stop removes the one that is then incomplete."""
+        service = self.start()
+        self.limit_disk(1_500)
+        for _ in range(3):
+            service.write(LINE)
+        self.retry()
+        os.truncate(self.path, 0)
+        self.retry()
+        service.stopService()
+        self.worker.drain()
+        self.assertEqual(self.path.read_bytes(), LINE + b"\n")
+
     def test_standard_output_on_a_full_disk(self) -> None:
-        """Others may write to it, too, so a line is continued and not removed."""
         path = Path(self.mktemp())
         with path.open("w") as stream:
             self.patch(sys, "stdout", stream)

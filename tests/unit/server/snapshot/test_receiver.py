@@ -13,6 +13,7 @@ from twistedkv.raft.messages import Message, MessageType, Snapshot, SnapshotMeta
 from twistedkv.scheduling.slices import Steps
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.metrics.metrics import Metrics
+from twistedkv.server.snapshot import receiver
 from twistedkv.server.snapshot.receiver import DIRECTORY, MAX_WAITING, IncomingSnapshot, IncomingSnapshots
 
 
@@ -150,6 +151,13 @@ class IncomingTests(SynchronousTestCase):
         self.successResultOf(receiving.finish())
         receiving.abort()
         self.assertEqual(len(self.files()), 1)
+
+    def test_full_disk(self) -> None:
+        """The error says how much space the part so far needs."""
+        receiving = self.begin(5)
+        receiving.path.parent.mkdir(exist_ok=True)
+        self.patch(receiver, "create_file", lambda *_: open("/dev/full", "wb"))  # noqa: SIM115
+        self.assertIn("2 MiB must be free", str(self.failureResultOf(receiving.write(bytes(1 << 20))).value))
 
     def test_no_room(self) -> None:
         """If the disk is full, writing fails and the sender is notified."""
