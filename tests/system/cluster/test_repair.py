@@ -131,6 +131,23 @@ class ClusterTests(ClusterCase):
     def test_only_voter_with_encryption(self) -> None:
         self.heal_from_replica(write_keys(Path(self.mktemp()).absolute(), OLD))
 
+    def test_first_member_of_a_new_cluster(self) -> None:
+        """It is alive but not ready, as during a repair, and has metrics."""
+        member, _ = self.quick_cluster(2).members
+        (port,) = free_ports(1)
+        member.options += (f"--listen-metrics-urls=http://127.0.0.1:{port}",)
+        member.spawn()
+
+        def has_metrics() -> bool:
+            try:
+                return b"etcd_server_has_leader 0" in probe(port, "/metrics")[1]
+            except OSError:
+                return False
+
+        until("it has metrics", has_metrics)
+        paths = ("/livez", "/health?serializable=true", "/health", "/readyz")
+        self.assertEqual([probe(port, path)[0] for path in paths], [200, 200, 503, 503])
+
     def test_waiting_for_a_leader(self) -> None:
         """Probes learn that the member is alive but not ready. The same port serves as usual afterwards."""
         cluster = self.quick_cluster(2, *SHORT_LOG)

@@ -50,6 +50,7 @@ from twistedkv.storage.volumes import space_text
 # One step copies this many rows, records or times. That takes about 10 ms, during which other calls have to wait.
 ROWS_AT_A_TIME: Final = 2_000
 BYTES_AT_A_TIME: Final = 2 << 20  # One step copies at most about this many bytes.
+AWAITED_STEPS: Final = 10  # While a compaction waits, one call takes this many steps, as long as one of its batches.
 
 _SORTED_KEYS: Final = 10_000  # This many keys are sorted at a time.
 _BUFFER_BYTES: Final = 256 << 10  # The buffer saves a system call for each page.
@@ -242,12 +243,13 @@ async def copy_state(
     try:
         await state.database.run_after_flush(copy.begin, int(state.wall_s() * 1e9))
         while wanted():
-            if await state.database.run(lambda _: copy.copy_some()):
+            is_awaited = sweeper.is_running and copy.copied_revision < sweeper.store.compacted
+            if await state.database.run(_copy_steps, copy, AWAITED_STEPS if is_awaited else 1):
                 return copy
             if pin is not None or copy.copied_revision >= max(sweeper.store.compacted, 1):
                 former, pin = pin, sweeper.pin(copy.copied_revision)
                 _release(sweeper, former)
-            if pause_s:
+            if pause_s and not is_awaited:
                 await deferLater(state.database.clock, pause_s)
     except BaseException as error:
         copy.discard(state.database)
@@ -259,6 +261,10 @@ async def copy_state(
         _release(sweeper, pin)
     copy.discard(state.database)
     return None
+
+
+def _copy_steps(_: Backend, copy: StateCopy, count: int) -> bool:
+    return any(copy.copy_some() for _ in range(count))
 
 
 def _release(sweeper: CompactionSweeper, pin: int | None) -> None:

@@ -147,7 +147,7 @@ class ConsistencyTests(SynchronousTestCase):
 
     def test_compaction_follows_the_copy(self) -> None:
         """It frees space as soon as its rows and times are in the file, long before the copy ends."""
-        self.patch(snapshot, "ROWS_AT_A_TIME", 3)
+        self.patch(snapshot, "ROWS_AT_A_TIME", 1)
         source = Source()
         for _ in range(100):
             source.store.begin()
