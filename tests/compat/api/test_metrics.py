@@ -11,7 +11,7 @@ from prometheus_client.samples import Sample
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
-from tests.support.servers.production import BACKUPS, ENCRYPTION, QUOTAS
+from tests.support.servers.production import AUDIT_LOG, BACKUPS, ENCRYPTION, QUOTAS
 
 NOT_IN_3_5 = {  # Metrics of a single member that etcd 3.5 lacks, each with the first release of etcd that has it.
     "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds": "3.7",
@@ -198,7 +198,7 @@ class DashboardTests(ServerCase):
 class MetricsOfEtcdTests(ServerCase):
     """A dashboard made for etcd."""
 
-    not_preset = (BACKUPS, ENCRYPTION, QUOTAS)
+    not_preset = (AUDIT_LOG, BACKUPS, ENCRYPTION, QUOTAS)
 
     def scrape(self, server: ServerProcess) -> str:
         """Return the metrics of a server after requests of all kinds."""

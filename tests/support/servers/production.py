@@ -25,7 +25,8 @@ from tests.support.security.encryption import write_keys
 from twistedkv.protocols.tls.issued import CLIENT_NAME
 
 AUTHENTICATION, BACKUPS, ENCRYPTION, QUOTAS = "authentication", "backups", "encryption", "quotas"
-ALL = frozenset((AUTHENTICATION, BACKUPS, ENCRYPTION, QUOTAS, "audit log", "compaction"))
+AUDIT_LOG = "audit log"
+ALL = frozenset((AUTHENTICATION, BACKUPS, ENCRYPTION, QUOTAS, AUDIT_LOG, "compaction"))
 
 features = ALL if os.environ.get("TWISTEDKV_PRODUCTION") == "1" else frozenset()  # those of the running test
 
@@ -61,7 +62,7 @@ def member_variables(directory: Path, arguments: Collection[str]) -> dict[str, s
         (AUTHENTICATION, "-urls=http:", "CLIENT_CERT_AUTH", "--cert-file" not in given and "https:" in given),
         (BACKUPS, "--backup-dir", "BACKUP_DIR", backups),
         (ENCRYPTION, "--encryption-key", "ENCRYPTION_KEY_FILE", _key_file()),
-        ("audit log", "--audit-log", "AUDIT_LOG", directory / "production-audit.log"),
+        (AUDIT_LOG, "--audit-log", "AUDIT_LOG", directory / "production-audit.log"),
         ("compaction", "--auto-compaction", "AUTO_COMPACTION_RETENTION", "7d"),
     )
     return {
