@@ -379,7 +379,9 @@ def _expiry_times(members: Sequence[MemberFacts], tls: TLSConfig) -> dict[str, d
                 end = datetime.fromtimestamp(sample.value, UTC)
                 if end != ends.get(f"the certificate of {member.label}"):
                     ends[f"{sample.labels.get('file', 'a certificate')} on {member.label}"] = end
-    for file in filter(None, (tls.cert_file, tls.trusted_ca_file)):
+    # The certificate of a workload is short-lived, and its platform replaces it.
+    is_workload = any(member.inspection is not None and member.inspection.workload for member in members)
+    for file in filter(None, ("" if is_workload else tls.cert_file, tls.trusted_ca_file)):
         for certificate in x509.load_pem_x509_certificates(Path(file).read_bytes()):
             ends[file] = min(certificate.not_valid_after_utc, ends.get(file, certificate.not_valid_after_utc))
     return ends

@@ -1,7 +1,8 @@
 """Identifies callers and checks their permissions, while authentication is enabled.
 
 A client is identified by the token in its metadata, or in the HTTP API by its password. Without either, the common name
-of its certificate is the user, if ``--client-cert-auth`` is set or the user was invited.
+of its certificate is the user, if ``--client-cert-auth`` is set or the user was invited. The user of a workload is its
+SPIFFE ID; see :mod:`twistedkv.api.workloads`.
 
 etcd ignores certificates of clients of the JSON gateway, because its gateway connects to the server with a certificate
 of its own. Ours calls the services directly, so the certificate is always the client's.
@@ -165,7 +166,7 @@ class AccessControl:
             return self._remember(credentials, caller)
         peer = call.peer
         is_named = self.by_certificate or names_its_user(peer.certificate)
-        user = peer.user or (peer.common_name if is_named and not self.is_revoked(peer) else None)
+        user = peer.user or peer.workload or (peer.common_name if is_named and not self.is_revoked(peer) else None)
         return self._remember(call.peer, Caller(user, self._store.revision)) if user else NOBODY
 
     def _remember(self, credentials: str | VerifiedLogin | CallPeer, caller: Caller) -> Caller:

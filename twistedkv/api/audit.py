@@ -115,7 +115,7 @@ class AuditRecorder:
         line = {
             "time": datetime.fromtimestamp(self._wall_s(), UTC).isoformat(timespec="milliseconds"),
             "user": user,
-            "certificate": peer.common_name or "",
+            "certificate": peer.workload or peer.common_name or "",
             "address": f"{peer.host}:{peer.port}",
             "method": method,
             "result": result,

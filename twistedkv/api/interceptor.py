@@ -11,7 +11,7 @@ may end streams up to one election timeout earlier.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 from weakref import WeakSet
@@ -48,6 +48,7 @@ class Interceptor:
     log_failure: LogFailure  # Logs exceptions that handlers raise when their stream is ended.
     # Returns the checks that the users' limits currently need. See twistedkv.quotas.
     limit_checks: Callable[[], list[Check]] = list
+    first_checks: Sequence[Check] = ()  # Every call passes these before any other.
 
     def __post_init__(self) -> None:
         self._streams: WeakSet[Call] = WeakSet()  # The streams that require a leader. Some may have finished.
@@ -90,7 +91,9 @@ class Interceptor:
     def _set_checks(self) -> None:
         """Set the checks that are needed now. On a voter without authentication, requests for keys have none."""
         self._is_learner = self.member.is_plain_learner
-        checks: list[Check] = [self._check_learner] if self._is_learner else []
+        checks = list(self.first_checks)
+        if self._is_learner:
+            checks.append(self._check_learner)
         if self.access.enabled:
             checks.append(self.access.check)
         checks += self.limit_checks()

@@ -59,9 +59,8 @@ async def ui(channel: Channel, port: int, no_open: bool, read_only: bool) -> Non
     def log_failure(error: BaseException, path: str) -> None:
         click.echo(f"{path} failed: {error!r}", err=True)
 
-    session = ConsoleSession(
-        channel, user_of(CommandTarget.of(current_settings())), read_only, name=profile_name(current_settings())
-    )
+    user = await user_of(channel, CommandTarget.of(current_settings()))
+    session = ConsoleSession(channel, user, read_only, name=profile_name(current_settings()))
     server = ConsoleServer(session, channel.reactor, wall_time, log_failure)
     try:
         server.start(port)

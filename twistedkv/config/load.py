@@ -326,8 +326,9 @@ class _Checks:
         self._exclude("replica", "force-new-cluster")
         self._require_both("peer-client-cert-file", "peer-client-key-file")
         makes_own = config.makes_client_certificates and not config.auto_tls
-        self._check_cert_auth("", config.all_client_urls, makes_own)
-        self._check_cert_auth("peer-", config.listen_peer_urls, makes_own=False)
+        self._check_cert_auth("client-cert-auth", "trusted-ca-file", config.all_client_urls, makes_own)
+        self._check_cert_auth("workload-ca-file", "trusted-ca-file", config.all_client_urls, makes_own)
+        self._check_cert_auth("peer-client-cert-auth", "peer-trusted-ca-file", config.listen_peer_urls, makes_own=False)
         self._check_certificates("", config.all_client_urls)
         self._check_certificates("peer-", config.listen_peer_urls)
         self._check_allowed_names("client", "trusted-ca-file", config.listen_client_urls, makes_own)
@@ -338,13 +339,12 @@ class _Checks:
         if config.cipher_suites and config.tls_min_version == TLSVersion.TLSv1_3:
             self._fail("cipher-suites", "requires TLS 1.2, but --tls-min-version is TLS1.3")
 
-    def _check_cert_auth(self, prefix: str, urls: Iterable[MemberURL], makes_own: bool) -> None:
+    def _check_cert_auth(self, flag: str, authorities: str, urls: Iterable[MemberURL], makes_own: bool) -> None:
         """Require a CA for client certificates. etcd would trust the system's CAs, which sign for anyone."""
-        flag = f"{prefix}client-cert-auth"
         if self._value(flag) and not any(url.secure for url in urls):
             self._warn(flag, "has no effect without https:// URLs: connections need no certificate")
         elif not makes_own:
-            self._require(flag, f"{prefix}trusted-ca-file")
+            self._require(flag, authorities)
 
     def _check_certificates(self, prefix: str, urls: Iterable[MemberURL]) -> None:
         """Check the options for certificates. Source: etcd ``client/pkg/transport/listener.go``."""

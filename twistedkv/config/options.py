@@ -441,6 +441,12 @@ class Config:
         "Use the common name (CN) of a client's certificate as the user name. Clients must present a certificate "
         "signed by --trusted-ca-file or, if the member creates its own certificates, by its CA.",
     )
+    workload_ca_file: str = _certificates(
+        types.PATH,
+        "Path to the CA certificates of a platform such as SPIRE, Istio or cert-manager (PEM). Client URLs also accept "
+        "its certificates, but only with the rights of the user whose name is the certificate's SPIFFE ID, and only "
+        "while authentication is enabled.",
+    )
     auto_tls: bool = _certificates(
         types.BOOL,
         "Accept clients without a certificate if the member generates its own certificates.",

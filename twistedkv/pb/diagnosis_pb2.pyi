@@ -16,7 +16,7 @@ class InspectRequest(_message.Message):
     def __init__(self, skips_links: _Optional[bool] = ...) -> None: ...
 
 class InspectResponse(_message.Message):
-    __slots__ = ("header", "links", "peer_urls", "key", "keys", "common_options", "election_timeout_ms", "has_remote_database", "has_remote_log", "oldest_transaction", "volume_bytes")
+    __slots__ = ("header", "links", "peer_urls", "key", "keys", "common_options", "election_timeout_ms", "has_remote_database", "has_remote_log", "oldest_transaction", "volume_bytes", "workload")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     LINKS_FIELD_NUMBER: _ClassVar[int]
     PEER_URLS_FIELD_NUMBER: _ClassVar[int]
@@ -28,6 +28,7 @@ class InspectResponse(_message.Message):
     HAS_REMOTE_LOG_FIELD_NUMBER: _ClassVar[int]
     OLDEST_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     VOLUME_BYTES_FIELD_NUMBER: _ClassVar[int]
+    WORKLOAD_FIELD_NUMBER: _ClassVar[int]
     header: _rpc_pb2.ResponseHeader
     links: _containers.RepeatedCompositeFieldContainer[Link]
     peer_urls: _containers.RepeatedScalarFieldContainer[str]
@@ -39,7 +40,8 @@ class InspectResponse(_message.Message):
     has_remote_log: bool
     oldest_transaction: str
     volume_bytes: int
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., peer_urls: _Optional[_Iterable[str]] = ..., key: _Optional[str] = ..., keys: _Optional[_Iterable[str]] = ..., common_options: _Optional[_Iterable[str]] = ..., election_timeout_ms: _Optional[int] = ..., has_remote_database: _Optional[bool] = ..., has_remote_log: _Optional[bool] = ..., oldest_transaction: _Optional[str] = ..., volume_bytes: _Optional[int] = ...) -> None: ...
+    workload: str
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., peer_urls: _Optional[_Iterable[str]] = ..., key: _Optional[str] = ..., keys: _Optional[_Iterable[str]] = ..., common_options: _Optional[_Iterable[str]] = ..., election_timeout_ms: _Optional[int] = ..., has_remote_database: _Optional[bool] = ..., has_remote_log: _Optional[bool] = ..., oldest_transaction: _Optional[str] = ..., volume_bytes: _Optional[int] = ..., workload: _Optional[str] = ...) -> None: ...
 
 class Link(_message.Message):
     __slots__ = ("member", "url", "error", "round_trip_seconds")

@@ -9,7 +9,7 @@ requests. A client's connection that sends nothing within ten seconds is closed 
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from enum import IntEnum
 from errno import ECONNREFUSED
 from functools import partial
@@ -156,6 +156,11 @@ class AcceptedConnection(Protocol):
         return self._grpc is not None or self._http1 is not None
 
     @property
+    def workload(self) -> str:
+        """See :attr:`CallPeer.workload`. It is empty until the protocol is known."""
+        return str((self._client or self.transport).workload) if self.is_open else ""
+
+    @property
     def is_of_go(self) -> bool:
         """Whether the client has made a call with Go's gRPC library."""
         return self._grpc is not None and b"grpc-go/" in self._grpc.user_agent
@@ -241,6 +246,8 @@ class AcceptedConnection(Protocol):
         address = self.transport.getPeer()
         host, port = (address.host, address.port) if isinstance(address, IPv4Address | IPv6Address) else ("", 0)
         transport = self.transport
+        if transport.workload:
+            return CallPeer(host, port, common_name=None, secure=True, workload=transport.workload)
         name, certificate = transport.common_name, transport.certificate
         return CallPeer(host, port, name, transport.secure, "", transport.lacks_certificate, certificate)
 
@@ -496,13 +503,12 @@ class HTTPPort:
         return list(self._open.values())
 
     def certificates(self) -> set[bytes]:
-        """The certificates of the clients that are connected now, in DER."""
-        return {tls.certificate for tls in self._open if isinstance(tls, TLSTransport) and tls.certificate}
+        """The certificates of the clients that are connected now, in DER. Those of workloads are left out."""
+        return _certificates_of(self._open)
 
     def go_certificates(self) -> set[bytes]:
         """The certificates of the connected clients that are Go programs."""
-        of_go = [transport for transport, connection in self._open.items() if connection.is_of_go]
-        return {tls.certificate for tls in of_go if isinstance(tls, TLSTransport) and tls.certificate}
+        return _certificates_of(transport for transport, connection in self._open.items() if connection.is_of_go)
 
     @property
     def stopping(self) -> bool:
@@ -563,6 +569,11 @@ class HTTPPort:
             self._deadline.cancel()
             self._deadline = None
         self._stopped.callback(None)
+
+
+def _certificates_of(transports: Iterable[object]) -> set[bytes]:
+    secure = (transport for transport in transports if isinstance(transport, TLSTransport))
+    return {tls.certificate for tls in secure if tls.certificate and not tls.workload}
 
 
 def _remove_stale_socket(path: str) -> None:

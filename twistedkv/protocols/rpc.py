@@ -57,11 +57,14 @@ class CallPeer(NamedTuple):
     lacks_certificate: bool = False
     certificate: bytes = b""  # The verified client certificate, in DER.
     sender: ConnectionClient = ConnectionClient(MEMBER)  # The port sets this.
+    # The SPIFFE ID of a client from --workload-ca-file. ``common_name`` and ``certificate`` are then empty, because
+    # that CA signs any names.
+    workload: str = ""
 
     @property
     def client(self) -> Client:
         """The client under which the requests are scheduled, unless they have a user of their own."""
-        return client_of(self.user, self.common_name, self.host)
+        return client_of(self.user or self.workload, self.common_name, self.host)
 
 
 class CallCost(Enum):

@@ -22,6 +22,7 @@ from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.services.rangestream import RangeStreamService
 from twistedkv.api.v2.site import OnAnswered, V2Site, v2_site
 from twistedkv.api.v2.stats import V2Stats
+from twistedkv.api.workloads import WorkloadAccess
 from twistedkv.app.pki.cluster.builder import build_certificates
 from twistedkv.app.pki.cluster.clients import SeenClients
 from twistedkv.pb import rpc_pb2 as pb
@@ -170,9 +171,12 @@ class ServingMember:
             delete_user=certificates.delete_user,
             find_authors=find_authors,
         )
+        workloads = WorkloadAccess(self.applier.auth, list)
+        first_checks = [workloads.check] if member.config.workload_ca_file else []
         self._interceptor = Interceptor(
-            table, member, self.access, clock.callLater, 1.0, _raise, self.quotas.users.checks
+            table, member, self.access, clock.callLater, 1.0, _raise, self.quotas.users.checks, first_checks
         )
+        workloads.start()
         self.quotas.start()
         self._interceptor.start()
         self.methods = {

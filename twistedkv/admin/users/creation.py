@@ -50,6 +50,13 @@ class NewUser:
         await self._add_user(password)
         await self._grant()
 
+    async def complete(self) -> None:
+        """Create whatever is missing of a user without a password, and of its role."""
+        await self._check_role()
+        with suppress(UserExistsError):
+            await self._add_user("")
+        await self._grant()
+
     async def _check_role(self) -> None:
         """Refuse to give the team's keys to the users of an unrelated role that happens to have this name."""
         if not self.grants:
@@ -103,7 +110,7 @@ class NewUser:
             await self._complete_role()
             await self._warn_of_other_access()
         except KVError as error:
-            text = f"{error.text}; the role {self.name} may be incomplete, so invite the user again"
+            text = f"{error.text}; the role {self.name} may be incomplete, so add or invite the user again"
             raise RPCError(error.code, text) from error
 
     async def _complete_role(self) -> None:

@@ -184,6 +184,8 @@ def problem_of(error: KVError, *, is_change: bool) -> ProblemError:
         return ProblemError(
             ProblemKind.UNAVAILABLE, f"This member cannot answer now: {cause}. Try again, or ask another member."
         )
+    if error.code is Code.PERMISSION_DENIED:
+        return ProblemError(ProblemKind.PERMISSION_DENIED, f"Access is denied: {cause}.")
     if error.code is Code.RESOURCE_EXHAUSTED:
         return ProblemError(ProblemKind.TOO_MANY_REQUESTS, f"The member is overloaded: {cause}.")
     return ProblemError(ProblemKind.INTERNAL_ERROR, f"The member has failed: {cause}. Run tkv doctor.")

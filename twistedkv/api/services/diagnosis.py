@@ -28,7 +28,7 @@ DATABASE_TIMEOUT_S: Final = 2.0
 
 _COMMON: Final = (
     *("encryption_key_file", "encryption_key_command", "client_cert_auth", "peer_client_cert_auth", "extra_cert_hosts"),
-    *("audit_log", "backup_dir", "auto_compaction_retention", "auto_compaction_threshold"),
+    *("workload_ca_file", "audit_log", "backup_dir", "auto_compaction_retention", "auto_compaction_threshold"),
 )
 _CERTIFICATE_FILES: Final = (
     *("cert_file", "key_file", "trusted_ca_file"),
@@ -87,6 +87,7 @@ class DiagnosisService:
             election_timeout_ms=config.election_timeout_ms,
             has_remote_database=self.database.is_remote,
             has_remote_log=self.database.is_remote and config.log_in_storage,
+            workload=call.peer.workload,
         )
         await self._ask_database(self.applier.auth.is_admin(call.caller), response)
         if self.keyring is not None:

@@ -105,12 +105,13 @@ class KVService:
         request = InternalRaftRequest.FromString(body).put
         if self.quota.admits(put_cost(request), call):
             check_put(request)
-            if self.prefixes.has_quotas:
-                self._put_within_quotas(call, body, request)
+            # A workload's put is checked now, because authentication may be disabled by the time it is applied.
+            if self.prefixes.has_quotas or call.peer.workload:
+                self._checked_put(call, body, request)
             else:
                 self.proposer.propose(body + header_of(call.caller), call, decoded=request)
 
-    def _put_within_quotas(self, call: Call, body: bytes, request: PutRequest) -> None:
+    def _checked_put(self, call: Call, body: bytes, request: PutRequest) -> None:
         propose = partial(self.proposer.propose, body + header_of(call.caller), decoded=request)
         if self.applier.auth.enabled:
             admit = partial(self.prefixes.admit, call, request, call, propose)

@@ -21,6 +21,7 @@ from twistedkv.api.services.builder import all_methods
 from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.v2.site import v2_site
 from twistedkv.api.v2.stats import V2Stats
+from twistedkv.api.workloads import WorkloadAccess
 from twistedkv.app.member.ports import ClientPorts, log_failure
 from twistedkv.app.pki.files.options import tls_for_other_members
 from twistedkv.app.platform import Platform
@@ -106,8 +107,16 @@ class ClientPortsService(Service):
             log_failure=log_failure,
         )
         election_s = config.election_timeout_ms / 1000
+        self._workloads = WorkloadAccess(member.state.applier.auth, ports.connections)
         self._interceptor = Interceptor(
-            self._table, member, self._access, reactor.callLater, election_s, log_failure, self.quotas.users.checks
+            self._table,
+            member,
+            self._access,
+            reactor.callLater,
+            election_s,
+            log_failure,
+            self.quotas.users.checks,
+            first_checks=[self._workloads.check] if config.workload_ca_file else [],
         )
 
     def startService(self) -> None:
@@ -117,6 +126,7 @@ class ClientPortsService(Service):
         self.quotas.start()
         self._interceptor.start()
         self._rest.start()
+        self._workloads.start()
         self._serve()
         config = self._member.config
         for what, urls in (
@@ -149,6 +159,7 @@ class ClientPortsService(Service):
 
     def _drained(self, _: object) -> None:
         self._end_sessions()
+        self._workloads.stop()
         self._rest.stop()
         self._interceptor.stop()
         self.quotas.stop()
@@ -172,6 +183,7 @@ class ClientPortsService(Service):
             rest=self._rest.handlers,
             v2=v2,
             console=self._console() if config.enable_ui else None,
+            admits_workload=self._workloads.admits,
         )
 
     def _console(self) -> ConsoleSite:

@@ -32,7 +32,7 @@ class MemberLogin:
     Args:
         name: the member's name, for messages.
         accept: creates the member's end of a connection from this process. Its arguments are the user whose
-            identity the calls have, and the browser's host and port.
+            identity the calls have, the browser's host and port, and its SPIFFE ID if it is a workload.
         tls: the certificates with which the console asks the other members for their status.
     """
 
@@ -41,7 +41,7 @@ class MemberLogin:
         name: str,
         reactor: Reactor,
         access: AccessControl,
-        accept: Callable[[str, str, int], IProtocol],
+        accept: Callable[[str, str, int, str], IProtocol],
         tls: TLSConfig,
     ) -> None:
         self._name = name
@@ -89,8 +89,8 @@ class MemberLogin:
     def _session_without_password(self, peer: CallPeer) -> ConsoleSession:
         """A session for the user that the browser's certificate names, or for everybody."""
         name, tls = self._user_of(peer), self._tls
-        if name and self._access.applier.auth.find(_name_in(tls)) is not None:
-            # This member's certificate names a user, too. Other members would grant the browser that user's rights.
+        if peer.workload or (name and self._access.applier.auth.find(_name_in(tls)) is not None):
+            # Other members would grant the browser the rights of this member's certificate.
             tls = replace(tls, cert_file="", key_file="")
 
         def is_valid(browser: CallPeer) -> bool:
@@ -102,6 +102,8 @@ class MemberLogin:
 
     def _user_of(self, peer: CallPeer) -> str:
         """The user that the browser's certificate names."""
+        if peer.workload:  # It reaches the console only while it is a user.
+            return peer.workload
         is_named = self._access.enabled and self._access.by_certificate and not self._access.is_revoked(peer)
         return (peer.common_name or "") if is_named else ""
 
@@ -109,7 +111,7 @@ class MemberLogin:
         self, browser: CallPeer, tls: TLSConfig, *, certified: str = "", user: str = "", password: str = ""
     ) -> Channel:
         async def accept() -> IProtocol:
-            return self._accept(certified, browser.host, browser.port)
+            return self._accept(certified, browser.host, browser.port, browser.workload)
 
         return Channel([own_endpoint(self._name, accept)], self._reactor, tls, user=user, password=password)
 

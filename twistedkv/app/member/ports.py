@@ -18,6 +18,7 @@ from twistedkv.api.rest.origins import AllowedOrigins
 from twistedkv.api.rest.site import NoHandlers, RestHandlers, RestSite
 from twistedkv.api.standby import refused_methods
 from twistedkv.api.v2.site import V2Site
+from twistedkv.api.workloads import WorkloadSite
 from twistedkv.config.addresses import to_open
 from twistedkv.config.options import Config
 from twistedkv.config.urls import MemberURL
@@ -53,6 +54,10 @@ class OnlyInvitedError(KVError):
     """A client has only the certificate of an invitation, which is valid for a single call."""
 
     code, text = Code.PERMISSION_DENIED, "twistedkv: an invitation is only for `twistedkv --join` or `tkv login`"
+
+
+def _nobody(workload: str) -> bool:
+    return False
 
 
 class ClientPorts(Collector):
@@ -107,6 +112,7 @@ class ClientPorts(Collector):
         rest: RestHandlers | NoHandlers,
         v2: V2Site | None = None,
         console: Site | None = None,
+        admits_workload: Callable[[str], bool] = _nobody,
     ) -> None:
         """Open the ports, or replace what they serve, and ask the connected clients to connect again.
 
@@ -119,6 +125,7 @@ class ClientPorts(Collector):
             monitoring: the same on the metrics URLs.
             rest: answers the requests to the HTTP API.
             console: also serves browsers that lack the certificate that other clients need.
+            admits_workload: see :meth:`twistedkv.api.workloads.WorkloadAccess.admits`.
 
         Raises:
             CertificateError: the certificate files cannot be used.
@@ -134,11 +141,11 @@ class ClientPorts(Collector):
             console=console,
             rest=RestSite(AllowedOrigins(config.cors), rest) if config.enable_http_api else None,
         )
-        self._serve(_THIS_PROCESS, (), methods, site, observer)
+        self._serve(_THIS_PROCESS, (), methods, site, observer, None, admits_workload)
         if config.listen_client_http_urls:
-            self._serve("HTTP", config.listen_client_http_urls, none, site, observer, console)
+            self._serve("HTTP", config.listen_client_http_urls, none, site, observer, console, admits_workload)
             site, console = HTTPSite(None, self._wall_s), None  # The client URLs then serve only gRPC.
-        self._serve("clients", config.listen_client_urls, methods, site, observer, console)
+        self._serve("clients", config.listen_client_urls, methods, site, observer, console, admits_workload)
         self.serve_monitoring(monitoring, observer)
 
     def serve_monitoring(self, endpoints: PlainEndpoints, observer: CallObserver) -> None:
@@ -157,12 +164,13 @@ class ClientPorts(Collector):
         """Whether the metrics URLs are open."""
         return "metrics" in self._ports
 
-    def accept(self, user: str, host: str = "", number: int = 0) -> IProtocol:
+    def accept(self, user: str, host: str = "", number: int = 0, workload: str = "") -> IProtocol:
         """Create the server's end of a connection from this process.
 
         Args:
             user: the identity of its calls when authentication is enabled.
             host, number: the address of the browser that it serves, for the audit log.
+            workload: the SPIFFE ID of that browser, if it is a workload.
 
         Raises:
             twisted.internet.error.ConnectionRefusedError: the ports are not open.
@@ -170,7 +178,7 @@ class ClientPorts(Collector):
         port = self._ports.get(_THIS_PROCESS)
         if port is None or port.stopping:
             raise ConnectionRefusedError
-        return port.build(None, CallPeer(host, number, common_name=None, secure=False, user=user))
+        return port.build(None, CallPeer(host, number, common_name=None, secure=False, user=user, workload=workload))
 
     def connections(self) -> list[AcceptedConnection]:
         """The open connections of all ports."""
@@ -212,22 +220,27 @@ class ClientPorts(Collector):
         site: HTTPSite,
         observer: CallObserver,
         console: Site | None = None,
+        admits_workload: Callable[[str], bool] = _nobody,
     ) -> None:
         nothing = HTTPSite(None, self._wall_s)
         redeem = methods.by_path.get(REDEEM.path)
         for_invited = refused_methods(OnlyInvitedError())
         if redeem is not None:
             for_invited.by_path[REDEEM.path] = redeem
-        trusted, browsers, invited = (
+        trusted, browsers, invited, workloads, other_workloads = (
             (table, plain, HTTP1Server(self._reactor, plain, self._write_batch))
             for table, plain in (
                 (methods, site),
                 (refused_methods(CertificateRequiredError()), console or nothing),
                 (for_invited, nothing),
+                (methods, WorkloadSite(site, is_admitted=True)),
+                (methods, WorkloadSite(site, is_admitted=False)),
             )
         )
 
         def admit(peer: CallPeer) -> tuple[MethodTable, Site, HTTP1Server]:
+            if peer.workload:
+                return workloads if admits_workload(peer.workload) else other_workloads
             if peer.lacks_certificate:
                 return browsers
             if peer.common_name == INVITATION_NAME:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import sys
 import sysconfig
+from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, astuple, dataclass
@@ -31,14 +33,17 @@ from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb import methods
 from twistedkv.pb.diagnosis_pb2 import InspectRequest
 from twistedkv.pb.methods import Method, Q, R
+from twistedkv.protocols.tls.spiffe import SCHEME
 
 if TYPE_CHECKING:  # slow to import
+    from twistedkv.admin.users.creation import NewUser
     from twistedkv.client.transport.channel import Channel
 
 # The timeout is long, because the first certificate command and each revocation wait for all members.
 _TIMEOUT_S: Final = 30.0
 _POLL_S: Final = 0.5
 _MAX_NAMES: Final = 20
+_SECRET_NAME: Final = re.compile(r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?")
 _STAGES: Final = {
     pb.TRUSTING: "Step 1 of 3: the members get the new CA.",
     pb.CLIENTS: "Step 2 of 3: the clients get the new CA, and certificates from it.",
@@ -194,16 +199,38 @@ def _is_member_name(name: str) -> bool:
         return False
 
 
-@click.command("invite", cls=Command, example="user invite shop --prefix teams/shop/ --service shop")
-@click.argument("name")
-@click.option(
+prefixes_option = click.option(
     "--prefix", "prefixes", multiple=True, metavar="PREFIX", help="Let the user read and write these keys. Repeatable."
 )
-@click.option(
+services_option = click.option(
     "--service", "services", multiple=True, metavar="NAME", help="Let the user register this service. Repeatable."
 )
+
+
+def new_user(channel: Channel, name: str, prefixes: Sequence[str], services: Sequence[str]) -> NewUser:
+    """The user that a command creates for its options --prefix and --service."""
+    from twistedkv.admin.users.creation import NewUser  # slow to import
+    from twistedkv.admin.users.teams import team_grants
+
+    with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
+        grants = team_grants([permission_bytes(prefix).decode() for prefix in prefixes], services)
+    return NewUser(channel, name, grants, _say)
+
+
+@click.command("invite", cls=Command, example="user invite shop --prefix teams/shop/ --service shop")
+@click.argument("name")
+@prefixes_option
+@services_option
+@click.option(
+    "--kubernetes-secret",
+    "secret",
+    metavar="NAME",
+    help="Instead of the command, print a Secret with a new key and its certificate, for `kubectl apply`.",
+)
 @connected
-async def invite_user(channel: Channel, name: str, prefixes: Sequence[str], services: Sequence[str]) -> None:
+async def invite_user(
+    channel: Channel, name: str, prefixes: Sequence[str], services: Sequence[str], secret: str | None
+) -> None:
     """Create a user with access to its keys and services, and print the command with which it logs in.
 
     If the user does not exist and is not root, it is created without a password. Create one invitation for each
@@ -215,15 +242,33 @@ async def invite_user(channel: Channel, name: str, prefixes: Sequence[str], serv
 
     Permissions are only added, so you can run the command again to add a prefix, or after a failure.
     """
-    from twistedkv.admin.users.creation import NewUser  # slow to import
-    from twistedkv.admin.users.teams import team_grants
-
-    with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
-        grants = team_grants([permission_bytes(prefix).decode() for prefix in prefixes], services)
+    if secret is not None and not _SECRET_NAME.fullmatch(secret):
+        text = f"a Secret cannot have the name {secret!r}; use lower-case letters, digits and dashes"
+        raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
+    if name.startswith(SCHEME):
+        _say("Warning: a workload with a certificate from its platform needs no invitation; use `tkv user add`.")
     with _explaining_etcd():
-        invitation = await NewUser(channel, name, grants, _say).invite()
+        invitation = await new_user(channel, name, prefixes, services).invite()
+    if secret is not None:
+        await _show_secret(channel, invitation, secret)
+        return
     here = "on this machine, because the cluster listens only on loopback"
     _show_line(invitation, "tkv login {}", here if is_only_local(invitation) else f"on the machine of {name}")
+
+
+async def _show_secret(channel: Channel, invitation: pb.Invitation, name: str) -> None:
+    """Redeem the invitation, and print the resulting files as a Secret of Kubernetes."""
+    from tempfile import TemporaryDirectory
+
+    from twistedkv.cli.connections.invitation import accept  # slow to import
+
+    with TemporaryDirectory() as directory:
+        profile = await accept(invitation, directory, channel.reactor, invitation.proxies)
+        files = map(Path, (profile.cacert, profile.cert, profile.key))
+        data = {file.name: b64encode(file.read_bytes()).decode() for file in files}
+    lines = ["apiVersion: v1", "kind: Secret", "metadata:", f'  name: "{name}"', "data:"]
+    lines += [f"  {file}: {content}" for file, content in data.items()]
+    show(None, lines, {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": data})
 
 
 @click.command("list", cls=Command, example="certs list")

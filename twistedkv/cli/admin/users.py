@@ -8,19 +8,20 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from twistedkv.cli.admin.clustercerts import invite_user
+from twistedkv.cli.admin.clustercerts import invite_user, new_user, prefixes_option, services_option
 from twistedkv.cli.arguments import exact_arguments, from_key_option, prefix_option, warn_of_ignored
 from twistedkv.cli.command import Group
 from twistedkv.cli.encoding import permission_bytes, typed_bytes, typed_text
-from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.kv.prefixes import warn_of_later_keys
 from twistedkv.cli.output import Fields, Line, UnquotedText, header_fields, quoted, show, show_confirmation, write_lines
-from twistedkv.cli.session import ask, connected
+from twistedkv.cli.session import ask, connected, run_connected
 from twistedkv.client import methods
 from twistedkv.errors import RoleNotFoundError, RootRoleNotGrantedError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission, UserAddOptions
 from twistedkv.pb.keys import FROM_KEY, prefix_end
+from twistedkv.protocols.tls.spiffe import SCHEME, check_id
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
@@ -88,13 +89,41 @@ _interactive_option = click.option(
 )
 
 
-@user.command("add", example="user add alice")
+@user.command("add")
 @exact_arguments("NAME[:PASSWORD]", "user add command requires user name as its argument")
 @_interactive_option
 @click.option("--new-user-password", default="", metavar="TEXT", help="Password of the new user.")
-@click.option("--no-password", is_flag=True, help="Require a client certificate with this common name.")
-def add_user(name: str, interactive: bool, new_user_password: str, no_password: bool) -> None:
-    """Create a user without roles."""
+@click.option("--no-password", is_flag=True, help="Require a client certificate with this common name or SPIFFE ID.")
+@prefixes_option
+@services_option
+def add_user(
+    name: str,
+    interactive: bool,
+    new_user_password: str,
+    no_password: bool,
+    prefixes: Sequence[str],
+    services: Sequence[str],
+) -> None:
+    """Create a user.
+
+    With --prefix or --service, which require --no-password, the user gets the same role as from `tkv user invite`, and
+    you can run the command again to add permissions. Otherwise, the user has no roles.
+
+    \b
+    Examples:
+      tkv user add alice
+      tkv user add spiffe://example.org/ns/shop/sa/web --no-password --prefix teams/shop/ --service shop
+    """
+    if prefixes or services:
+        if not no_password:
+            raise CommandError("--prefix and --service require --no-password", ExitStatus.BAD_ARGUMENTS)
+        if name.lower().startswith(SCHEME):
+            with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
+                check_id(name)
+        run_connected(lambda channel: new_user(channel, name, prefixes, services).complete())
+        return
+    if name.startswith(SCHEME) and not (no_password or new_user_password):
+        click.echo("Warning: the name ends at its first colon; for a SPIFFE ID, add --no-password", err=True)
     password = new_user_password
     if no_password:
         password = ""

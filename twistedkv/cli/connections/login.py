@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from twistedkv.cli.admin.certs import load_certificates, subject_text
+from twistedkv.cli.admin.whoami import name_in_certificate
 from twistedkv.cli.command import Command, Group, current_settings
 from twistedkv.cli.connections.invitation import accept, invitation_in, pinned_ids
 from twistedkv.cli.connections.profilecheck import authority_ids_of, check_replaceable
@@ -197,7 +197,7 @@ class _Login:
 
     async def _certificate_is_of_user(self, channel: Channel) -> bool:
         """Whether the server takes the user from the certificate, so that no password is needed."""
-        name = subject_text(next(load_certificates(self._settings.cert))[1])
+        name = await name_in_certificate(channel, self._settings.cert)
         try:
             await channel.unary(methods.USER_GET, pb.AuthUserGetRequest(name=name))
         except (UserEmptyError, UserNotFoundError, PermissionDeniedError):

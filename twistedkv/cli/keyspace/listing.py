@@ -134,7 +134,7 @@ async def _readable_parts(channel: Channel, prefix: bytes) -> list[tuple[bytes, 
     from twistedkv.console.permissions import readable_ranges
 
     try:
-        readable = await readable_ranges(_Login(channel, user_of(CommandTarget.of(current_settings()))))
+        readable = await readable_ranges(_Login(channel, await user_of(channel, CommandTarget.of(current_settings()))))
     except (PermissionDeniedError, UserNotFoundError):
         return []
     first, last = prefix_range(prefix)

@@ -279,8 +279,6 @@ class Channel:
         Calls and downloads in progress are completed. Then other streams fail with UNAVAILABLE, so that watches and
         leases open new ones.
         """
-        if isinstance(self.context, ClientContext):
-            self.context.refresh()
         for link in self._selector.links:
             link.retire()
 

@@ -302,6 +302,7 @@ def connect(
     if not endpoint.secure or context is None:
         pass
     elif isinstance(context, ClientContext):
+        context.refresh()  # A platform may just have replaced the certificate.
         wrap = context.wrap_for(endpoint.host)
     else:
         dialled = context.secure(dialled, endpoint.host)

@@ -167,6 +167,7 @@ class HTTPClient:
         try:
             dialled = endpoint.dial(channel.reactor, timeout_s)
             if endpoint.secure:
+                channel.http_context.refresh()
                 options = HTTPSOptions(channel.http_context.current(), endpoint.host)
                 self._certificate = await connect_https(protocol, dialled, options, channel.reactor, timeout_s)
             else:

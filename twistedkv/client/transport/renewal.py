@@ -22,6 +22,7 @@ from twistedkv.errors import KVError
 from twistedkv.pb.certificates_pb2 import RenewRequest, RenewResponse
 from twistedkv.pb.methods import RENEW, Method, Q, R
 from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.protocols.tls.spiffe import has_spiffe_id
 from twistedkv.scheduling.repeatederror import RepeatedError
 
 if TYPE_CHECKING:
@@ -69,11 +70,10 @@ def is_check_due(files: TLSConfig) -> bool:
 
 def _renews_automatically(file: str) -> bool:
     try:
-        if not file or check_file(file).exists():
-            return bool(file)
         _, _, text = Path(file).read_bytes().partition(b"-----BEGIN CERTIFICATE-----")
-        return _INVITED in b64decode(text.partition(b"-----")[0])
-    except (OSError, ValueError):  # The attempt to connect reports this error.
+        der = b64decode(text.partition(b"-----")[0])
+        return (_INVITED in der or check_file(file).exists()) and not has_spiffe_id(der)  # Its platform renews that.
+    except (OSError, ValueError):  # There is no certificate, or the attempt to connect reports this error.
         return False
 
 

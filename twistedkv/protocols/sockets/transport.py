@@ -137,6 +137,7 @@ class DirectTransport(Protocol):
     negotiatedProtocol: bytes | None = None  # The protocol that ALPN has selected.
     common_name: str | None = None  # The common name in the peer's verified certificate.
     certificate = b""  # That certificate, in DER.
+    workload = ""  # Its SPIFFE ID, if it is from a CA for workloads.
     lacks_certificate = False  # Whether the port requests certificates, but the client has none.
     secure = False
     transport: Any  # This is a TCP transport. It is also an IConsumer, which Twisted's annotation lacks.

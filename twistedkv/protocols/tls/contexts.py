@@ -9,6 +9,7 @@ The command line makes single calls without Twisted, so this module does not imp
 from __future__ import annotations
 
 import ssl
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -18,7 +19,9 @@ from twistedkv.protocols.tls.certificates import (
     checked_context,
     read_crl,
     set_rules,
+    trust_workloads,
     trusted_authorities,
+    workload_authorities,
 )
 
 SERVER_ALPN: Final = ("h2", "http/1.1")
@@ -48,6 +51,8 @@ class TLSConfig:
     # Whether clients without a certificate are accepted. What they may do is checked later.
     admits_browsers: bool = False
     revoked_file: str = ""  # The file with the IDs of revoked keys, one on each line. It need not exist.
+    workload_ca_file: str = ""  # More CAs for a listener. Their clients are known only by their SPIFFE ID.
+    peer_ca_file: str = ""  # The CAs of the peer port, which must not trust those of workloads.
 
     @property
     def requires_client_certificate(self) -> bool:
@@ -55,11 +60,14 @@ class TLSConfig:
         return self.client_cert_auth or bool(self.trusted_ca_file)
 
 
-def server_context(config: TLSConfig, alpn: tuple[str, ...] = SERVER_ALPN) -> ssl.SSLContext:
+def server_context(
+    config: TLSConfig, alpn: tuple[str, ...] = SERVER_ALPN, workload_cas: Sequence[bytes] = ()
+) -> ssl.SSLContext:
     """The context of a listener.
 
     Args:
         alpn: protocols in our order of preference.
+        workload_cas: the result of :func:`read_workload_cas`.
 
     Raises:
         CertificateError: the files are unusable.
@@ -75,7 +83,25 @@ def server_context(config: TLSConfig, alpn: tuple[str, ...] = SERVER_ALPN) -> ss
     if config.requires_client_certificate:
         context.verify_mode = ssl.CERT_OPTIONAL if config.admits_browsers else ssl.CERT_REQUIRED
         _load_trust(context, config, ssl.Purpose.CLIENT_AUTH)
+        if workload_cas:
+            try:
+                trust_workloads(context, workload_cas)
+            except ssl.SSLError as error:
+                raise CertificateError(f"workload CA {config.workload_ca_file}: {error}") from error
     return context
+
+
+def read_workload_cas(config: TLSConfig) -> list[bytes]:
+    """The CAs in ``config.workload_ca_file``, in DER; none if that is not set.
+
+    Raises:
+        CertificateError: the file is unusable.
+    """
+    name = config.workload_ca_file
+    try:
+        return workload_authorities(name, filter(None, (config.trusted_ca_file, config.peer_ca_file))) if name else []
+    except (OSError, ValueError) as error:
+        raise CertificateError(f"workload CA {name}: {error}") from error
 
 
 def client_context(config: TLSConfig, alpn: tuple[str, ...] = CLIENT_ALPN, verify: bool = True) -> ssl.SSLContext:

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes
 
-from twistedkv.protocols.tls.certificates import OUR_AUTHORITY, common_name, key_id
+from twistedkv.protocols.tls.certificates import OUR_AUTHORITY, PEM_CERTIFICATE, common_name, key_id
 
 # Common names
 CA_NAME: Final = OUR_AUTHORITY  # The name of a CA that replaces another one begins with this.
@@ -35,7 +35,6 @@ Such a certificate identifies its user even without ``--client-cert-auth``.
 PEM: Final = serialization.Encoding.PEM
 DER: Final = serialization.Encoding.DER
 PEM_KEY: Final = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----.+?-----END [A-Z ]*PRIVATE KEY-----\n?", re.DOTALL)
-_PEM_CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----(.+?)-----END CERTIFICATE-----\r?\n?", re.DOTALL)
 
 Key = CertificateIssuerPrivateKeyTypes
 
@@ -70,7 +69,7 @@ def with_authorities(trusted: bytes, ours: Iterable[x509.Certificate]) -> bytes:
         is_ours = CA_NAME.encode() in content and is_our_authority(x509.load_der_x509_certificate(content))
         return b"" if is_ours else block[0]
 
-    return b"".join(ca.public_bytes(PEM) for ca in ours) + _PEM_CERTIFICATE.sub(kept, trusted)
+    return b"".join(ca.public_bytes(PEM) for ca in ours) + PEM_CERTIFICATE.sub(kept, trusted)
 
 
 @lru_cache(maxsize=4096)

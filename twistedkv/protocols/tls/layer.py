@@ -39,6 +39,7 @@ from twistedkv.protocols.tls.certificates import (
     peer_chain,
     rules_of,
     set_rules,
+    workload_of,
 )
 from twistedkv.protocols.tls.contexts import (
     CLIENT_ALPN,
@@ -46,6 +47,7 @@ from twistedkv.protocols.tls.contexts import (
     CertificateError,
     TLSConfig,
     client_context,
+    read_workload_cas,
     server_context,
 )
 from twistedkv.protocols.tls.handshakes import HandshakeLimiter
@@ -75,7 +77,7 @@ class ReloadingContext(Generic[Context]):
         self._clock = clock
         self._build = build
         names = (config.cert_file, config.key_file, config.trusted_ca_file, config.crl_file, config.revoked_file)
-        self._files = [name for name in names if name]
+        self._files = [name for name in (*names, config.workload_ca_file) if name]
         self._context: Context | None = None
         self._certificates: dict[str, bytes] = {}
         self._loaded: list[object] = []
@@ -101,7 +103,7 @@ class ReloadingContext(Generic[Context]):
         return self._context
 
     def refresh(self) -> None:
-        """Make the next connection check the files, because this process has just changed them."""
+        """Make the next connection check the files, however recent the last check is."""
         self._checked_s = -inf
 
     def revoke(self, keys: Iterable[str]) -> None:
@@ -163,8 +165,19 @@ class ServerContext(ReloadingContext[ssl.SSLContext]):
     """
 
     def __init__(self, config: TLSConfig, clock: IReactorTime, alpn: tuple[str, ...] = SERVER_ALPN) -> None:
-        super().__init__(config, clock, partial(server_context, config, alpn))
+        super().__init__(config, clock, partial(self._new_context, alpn))
         self.enforcement = RevocationEnforcer(clock.seconds)
+        self._workload_cas: list[bytes] = []
+
+    def _new_context(self, alpn: tuple[str, ...]) -> ssl.SSLContext:
+        """Load the files. A platform writes the workloads' CAs, and its errors must not hold back the other files."""
+        try:
+            self._workload_cas = read_workload_cas(self.config)
+        except CertificateError as error:
+            if not self._workload_cas:
+                raise
+            _log.warn("keeping the old CAs of workloads, because the changed ones are unusable: {error}", error=error)
+        return server_context(self.config, alpn, self._workload_cas)
 
     def wrap(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO) -> ssl.SSLObject:
         """Create the server side of a new connection."""
@@ -313,6 +326,7 @@ class TLSTransport(DirectTransport):
     def _established(self, tls: ssl.SSLObject) -> None:
         alpn = tls.selected_alpn_protocol()
         self.negotiatedProtocol = None if alpn is None else alpn.encode()
+        self.workload = workload_of(tls)
         self.common_name = self._name_of_peer()
         self.certificate = tls.getpeercert(binary_form=True) or b""
         self.lacks_certificate = tls.context.verify_mode is ssl.CERT_OPTIONAL and not self.certificate

@@ -108,6 +108,10 @@ class AuthStore:
         """Whether a user has this name."""
         return name in self._users
 
+    def user_names(self) -> list[str]:
+        """The names of all users, in no particular order."""
+        return list(self._users)
+
     def has_role(self, user: str, role: str) -> bool:
         """Whether ``user`` exists and has ``role``."""
         found = self._users.get(user)

@@ -28,6 +28,8 @@ def tls_for_clients(config: Config) -> TLSConfig:
         max_version=config.tls_max_version,
         admits_browsers=config.enable_ui,
         revoked_file=_revoked_file_for(config, config.trusted_ca_file),
+        workload_ca_file=config.workload_ca_file,
+        peer_ca_file=config.peer_trusted_ca_file,
     )
 
 

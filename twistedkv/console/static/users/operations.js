@@ -39,7 +39,7 @@ function NewUserFields() {
     <label>Logs in with<select name="login" value=${login} onChange=${withValue(setLogin)}>
       <option value="invitation" disabled=${session.hasPassword}>an invitation, which provides a certificate</option>
       <option value="password">a password</option>
-      <option value="certificate">your own certificate with this common name</option>
+      <option value="certificate">your own certificate with this common name or SPIFFE ID</option>
     </select></label>
     ${session.hasPassword && NO_INVITATIONS}
     ${login === "invitation" && NEEDS_OWN_CA}
