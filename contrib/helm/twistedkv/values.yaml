@@ -37,6 +37,10 @@ certificates:
   issuerRef:
     name: ""
     kind: Issuer
+  # The CAs that give pods certificates with SPIFFE IDs, for --workload-ca-file. They must be separate from issuerRef.
+  workloadCA:
+    configMap: ""  # an existing ConfigMap; members reload it when it changes
+    key: ca.crt  # its entry with the CAs' certificates, in PEM
 
 # Automatic backups, to an existing PersistentVolumeClaim that all pods can mount (ReadWriteMany), or to a bucket.
 backup:

@@ -66,7 +66,7 @@ class Pod(ServerProcess):
     """A pod's container, with directories for its volumes, and loopback addresses for host names.
 
     Args:
-        directory: its parent has a directory for each Secret and claim.
+        directory: its parent has a directory for each Secret, ConfigMap and claim.
         ports: for clients, peers and metrics; the same for all pods.
     """
 
@@ -80,9 +80,9 @@ class Pod(ServerProcess):
         self._ports = dict(zip(("2379", "2380", "2381"), ports, strict=True))
         (self._container,) = spec["containers"]
         shared = {
-            each["name"]: directory.parent / (source.get("secretName") or source["claimName"])
+            each["name"]: directory.parent / (source.get("secretName") or source.get("claimName") or source["name"])
             for each in spec["volumes"]
-            if (source := each.get("secret") or each.get("persistentVolumeClaim"))
+            if (source := each.get("secret") or each.get("persistentVolumeClaim") or each.get("configMap"))
         }
         self._mounts = {
             each["mountPath"]: shared.get(each["name"], directory / each["name"])

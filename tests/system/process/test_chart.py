@@ -7,6 +7,8 @@ import os
 import re
 import shutil
 import sys
+from base64 import b64decode
+from collections.abc import Mapping
 from pathlib import Path
 from tempfile import mkdtemp
 
@@ -14,11 +16,16 @@ import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
+from tests.support.security.platforms import PlatformCA
 from tests.support.servers.chart import CERT_MANAGER, CHART, IMAGE, PAIR, SERVICE, SHAPES, ChartCase, Pod, helm, render
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.faketime import clock_variables
 from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.protocols.tls.certificates import is_good_for
+
+
+def _blocks(language: str) -> list[str]:
+    return re.findall(rf"(?s)```{language}\n(.*?)```", (ROOT / "docs" / "helm.md").read_text())
 
 
 class RenderingTests(SynchronousTestCase):
@@ -153,25 +160,48 @@ class MembersTests(ChartCase):
         pod.wait_until_ready()
         self.assertEqual(pod.tkv("put", "greeting", "hello"), "OK\n")
 
-    def test_application(self) -> None:
-        """The manual's commands export a client's certificate, with which the manual's pod connects."""
-        (pod,) = self.pods("--set=members=1")
-        pod.start()
-        text = (ROOT / "docs" / "helm.md").read_text()
-        (export,) = re.findall(r"(?s)sh -c '(cd /tmp .*?)' \| tar x", text)
-        done = pod.execute(["sh", "-c", f"({export.replace('/tmp', str(self.directory))}) | tar x -C {pod.directory}"])
-        self.assertEqual(done.returncode, 0, done.stderr)
-        (container,) = yaml.safe_load(re.findall(r"(?s)```yaml\n(.*?)```", text)[0])["spec"]["containers"]
+    def use_application(self, pod: Pod, files: Mapping[str, bytes], user: str) -> None:
+        """Connect as the manual's application, with these files in its volume."""
+        self.secret("application", files)
+        (container,) = yaml.safe_load(_blocks("yaml")[0])["spec"]["containers"]
         mount = container["volumeMounts"][0]["mountPath"]
         pod.variables = {
             each["name"]: each["value"]
-            .replace(mount, str(pod.directory / "shop"))
+            .replace(mount, str(self.directory / "application"))
             .replace("kv-client:2379", pod.address)
             for each in container["env"]
         }
-        self.assertIn("shop", pod.tkv("whoami"))
-        program = "from twistedkv.client import BlockingClient\nwith BlockingClient() as kv: print(kv.put('a', 'b'))"
+        self.assertIn(user, pod.tkv("whoami"))
+        program = "from twistedkv.client import BlockingClient\n"
+        program += "with BlockingClient() as kv: print(kv.put('teams/shop/a', 'b'))"
         self.assertEqual(pod.execute([sys.executable, "-c", program]).stdout, "2\n")
+
+    def test_application(self) -> None:
+        """The manual's command prints a Secret, with which the manual's pod connects."""
+        (pod,) = self.pods("--set=members=1")
+        pod.start()
+        (command,) = re.findall(r"kv-0 -- tkv (.*) \| kubectl apply", "".join(_blocks("sh")))
+        secret = yaml.safe_load(pod.tkv(*command.split()))
+        self.assertEqual(
+            (secret["apiVersion"], secret["kind"], secret["metadata"]), ("v1", "Secret", {"name": "shop-kv"})
+        )
+        self.use_application(pod, {name: b64decode(text) for name, text in secret["data"].items()}, "shop")
+
+    def test_workload(self) -> None:
+        """The manual's commands admit a pod with a certificate such as that of the manual's Certificate."""
+        platform = PlatformCA.create()
+        self.secret("workload-ca", {"ca.crt": platform.pem})
+        (commands,) = (block for block in _blocks("sh") if "workloadCA" in block)
+        (pod,) = self.pods("--set=members=1", *re.findall(r"(--set) (\S+)", commands)[0])
+        pod.start()
+        authority = pod.execute(["sh", "-c", re.findall(r"sh -c '(cat .*)'", commands)[0]]).stdout
+        pod.tkv(*re.findall(r"-- tkv (.*)", commands)[0].split())
+        pod.tkv("user", "add", "root:secret")
+        pod.tkv("auth", "enable")
+        (name,) = yaml.safe_load(_blocks("yaml")[1])["spec"]["uris"]
+        pair = platform.issue(self.directory / "web", [name])
+        files = {"client.crt": pair.certificate.read_bytes(), "client.key": pair.key.read_bytes()}
+        self.use_application(pod, {"ca.crt": authority.encode(), **files}, name)
 
     def test_after_a_new_ca(self) -> None:
         """With an outdated Secret, a pod restarts, and one that has lost its volume returns by an invitation."""

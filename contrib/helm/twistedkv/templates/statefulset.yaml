@@ -7,6 +7,7 @@
 {{- $endpoints := include "twistedkv.endpoints" . }}
 {{- $restore := include "twistedkv.restore" . | fromYaml }}
 {{- $encryption := .Values.encryption | default dict }}
+{{- $workloadCA := .Values.certificates.workloadCA | default dict }}
 {{- $members := list }}
 {{- range until (include "twistedkv.pods" . | int) }}
 {{- $members = append $members (printf "%s-%d=https://%s-%d.%s:2380" $name . $name . $name) }}
@@ -113,6 +114,9 @@ spec:
             {{- $pods := ternary (list "$(POD_NAME)") (list (print $name "-0") (print $name "-1")) (empty $isPair) }}
             - --extra-cert-hosts={{ include "twistedkv.hosts" (dict "root" . "pods" $pods) }}
             {{- end }}
+            {{- if $workloadCA.configMap }}
+            - {{ printf "--workload-ca-file=/etc/twistedkv/workload-ca/%s" ($workloadCA.key | default "ca.crt") | quote }}
+            {{- end }}
             {{- if $encryption.secret }}
             - --encryption-key-file=/etc/twistedkv/encryption/{{ $encryption.key | default "keys" }}
             {{- end }}
@@ -196,6 +200,9 @@ spec:
             {{- range $volume, $_ := $secrets }}
             - {name: {{ $volume }}, mountPath: /etc/twistedkv/{{ $volume }}, readOnly: true}
             {{- end }}
+            {{- if $workloadCA.configMap }}
+            - {name: workload-ca, mountPath: /etc/twistedkv/workload-ca, readOnly: true}
+            {{- end }}
             {{- if .Values.backup.claim }}
             - {name: backups, mountPath: /var/backups/twistedkv}
             {{- end }}
@@ -207,6 +214,10 @@ spec:
         {{- range $volume, $secret := $secrets }}
         - name: {{ $volume }}
           secret: {secretName: {{ quote $secret }}, optional: {{ eq $volume "join" }}}
+        {{- end }}
+        {{- with $workloadCA.configMap }}
+        - name: workload-ca
+          configMap: {name: {{ quote . }}}
         {{- end }}
         {{- with .Values.backup.claim }}
         - name: backups
