@@ -16,6 +16,7 @@ from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission, UserAddOptions
 from twistedkv.pb.certificates_pb2 import Invitation, InviteRequest, Issued, ListRequest
+from twistedkv.protocols.tls.spiffe import SCHEME
 from twistedkv.state.auth.store import ROOT
 
 
@@ -147,4 +148,5 @@ class NewUser:
                 if shared:
                     self.report(f"Warning: the role {role} also has access to keys in {', '.join(shared)}")
         if not (await self.channel.unary(methods.AUTH_STATUS, pb.AuthStatusRequest())).enabled:
-            self.report("Warning: authentication is disabled, so every client has full access until `tkv auth enable`.")
+            effect = "workloads have no access" if self.name.startswith(SCHEME) else "every client has full access"
+            self.report(f"Warning: authentication is disabled, so {effect} until `tkv auth enable`.")

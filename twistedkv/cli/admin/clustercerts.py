@@ -43,7 +43,7 @@ if TYPE_CHECKING:  # slow to import
 _TIMEOUT_S: Final = 30.0
 _POLL_S: Final = 0.5
 _MAX_NAMES: Final = 20
-_SECRET_NAME: Final = re.compile(r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?")
+_SECRET_NAME: Final = re.compile(r"(?!.{254})[a-z0-9]+(?:(?:-+|\.)[a-z0-9]+)*")  # a DNS subdomain name
 _STAGES: Final = {
     pb.TRUSTING: "Step 1 of 3: the members get the new CA.",
     pb.CLIENTS: "Step 2 of 3: the clients get the new CA, and certificates from it.",

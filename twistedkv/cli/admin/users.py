@@ -121,9 +121,15 @@ def add_user(
             with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
                 check_id(name)
         run_connected(lambda channel: new_user(channel, name, prefixes, services).complete())
+        show(None, [], {"user": name})
         return
     if name.startswith(SCHEME) and not (no_password or new_user_password):
         click.echo("Warning: the name ends at its first colon; for a SPIFFE ID, add --no-password", err=True)
+    elif name.lower().startswith(SCHEME):
+        try:
+            check_id(name)
+        except ValueError as error:  # A common name may still be this text.
+            click.echo(f"Warning: {error}", err=True)
     password = new_user_password
     if no_password:
         password = ""

@@ -21,6 +21,7 @@ from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import KVError
 from twistedkv.pb.certificates_pb2 import RenewRequest, RenewResponse
 from twistedkv.pb.methods import RENEW, Method, Q, R
+from twistedkv.protocols.tls.certificates import OUR_AUTHORITY
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.spiffe import has_spiffe_id
 from twistedkv.scheduling.repeatederror import RepeatedError
@@ -72,7 +73,8 @@ def _renews_automatically(file: str) -> bool:
     try:
         _, _, text = Path(file).read_bytes().partition(b"-----BEGIN CERTIFICATE-----")
         der = b64decode(text.partition(b"-----")[0])
-        return (_INVITED in der or check_file(file).exists()) and not has_spiffe_id(der)  # Its platform renews that.
+        is_from_platform = OUR_AUTHORITY.encode() not in der and has_spiffe_id(der)
+        return not is_from_platform and (_INVITED in der or check_file(file).exists())
     except (OSError, ValueError):  # There is no certificate, or the attempt to connect reports this error.
         return False
 

@@ -12,15 +12,10 @@ from __future__ import annotations
 import re
 import ssl
 import sys
-from base64 import b64decode
-from collections.abc import Container, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Container, Iterable, Sequence
 from ipaddress import IPv4Address, IPv6Address
-from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
-
-from twistedkv.protocols.tls.spiffe import spiffe_id
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -29,7 +24,6 @@ if TYPE_CHECKING:
 OUR_AUTHORITY: Final = "twistedkv CA"  # The name of each CA of twistedkv contains this text.
 PEM_CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----(.+?)-----END CERTIFICATE-----\r?\n?", re.DOTALL)
 
-_DIRECT_PATH: Final = 2  # The number of certificates without an intermediate CA: the client's and its CA's.
 _PEM_CRL: Final = re.compile(rb"-----BEGIN X509 CRL-----.+?-----END X509 CRL-----", re.DOTALL)
 
 
@@ -121,44 +115,15 @@ def rules_of(context: ssl.SSLContext) -> CertificateRules | None:
     return vars(context).get("rules")
 
 
-def trust_workloads(context: ssl.SSLContext, authorities: Sequence[bytes]) -> None:
-    """Let a server's context from :func:`checked_context` also accept workloads from these CAs, in DER."""
-    context.load_verify_locations(cadata=b"".join(authorities))
-    vars(context)["workload_authorities"] = frozenset(authorities)
-
-
-def workload_of(connection: ssl.SSLObject) -> str:
-    """The SPIFFE ID of a client whose certificate is from a CA of :func:`trust_workloads`; otherwise empty."""
-    return str(vars(connection).get("workload", ""))
+def set_client_check(context: ssl.SSLContext, check: Callable[[ssl.SSLObject | ssl.SSLSocket], None]) -> None:
+    """Let a server's context from :func:`checked_context` call ``check`` at the end of each handshake."""
+    vars(context)["client_check"] = check
 
 
 def _check(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
     check_handshake(connection, rules_of(connection.context))
-    if connection.server_side:
-        _check_issuer(connection)
-
-
-def _check_issuer(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
-    """Apply the rules of the trusted CA at which the path of a client's certificate ends.
-
-    A workload needs a SPIFFE ID. Our own CAs allow intermediate CAs only in order to cross-sign for servers. If
-    somebody made one with a stolen key, the registry would not list its clients.
-    """
-    if sys.version_info >= (3, 13):
-        has_certificate = connection.getpeercert(binary_form=True) is not None
-        path = connection.get_verified_chain() if has_certificate else []
-    else:  # Before Python 3.13, the same method is private.
-        path = connection._sslobj.get_verified_chain() or []  # type: ignore[union-attr]
-    if not path:
-        return
-    root = path[-1] if isinstance(path[-1], bytes) else ssl.PEM_cert_to_DER_cert(path[-1].public_bytes())
-    if root in vars(connection.context).get("workload_authorities", ()):
-        try:
-            vars(connection)["workload"] = spiffe_id(connection.getpeercert(binary_form=True) or b"")
-        except ValueError as error:
-            raise ssl.SSLCertVerificationError(1, f"the certificate of a workload is invalid: {error}") from error
-    elif len(path) > _DIRECT_PATH and OUR_AUTHORITY.encode() in root:
-        raise ssl.SSLCertVerificationError(1, "the certificate is from an intermediate CA, and not from the cluster's")
+    if check := vars(connection.context).get("client_check"):
+        check(connection)
 
 
 def check_handshake(connection: ssl.SSLObject | ssl.SSLSocket, rules: CertificateRules | None) -> None:
@@ -219,54 +184,19 @@ def trusted_authorities(name: str, crl: str) -> str:
     from cryptography import x509
     from cryptography.hazmat.primitives.serialization import Encoding
 
-    crls = _load_crls(crl)
+    authorities = x509.load_pem_x509_certificates(Path(name).read_bytes())
+    return "".join(ca.public_bytes(Encoding.PEM).decode() for ca in not_revoked(authorities, crl))
+
+
+def not_revoked(authorities: Iterable[x509.Certificate], crl: str) -> list[x509.Certificate]:
+    """The CAs that their own issuer has not revoked in the file ``crl``, if there is one."""
+    crls = _load_crls(crl) if crl else []
 
     def is_revoked(authority: x509.Certificate) -> bool:
         serial, issuer = authority.serial_number, authority.issuer
         return any(crl.issuer == issuer and crl.get_revoked_certificate_by_serial_number(serial) for crl in crls)
 
-    authorities = x509.load_pem_x509_certificates(Path(name).read_bytes())
-    return "".join(ca.public_bytes(Encoding.PEM).decode() for ca in authorities if not is_revoked(ca))
-
-
-def workload_authorities(name: str, others: Iterable[str]) -> list[bytes]:
-    """The CAs in the file ``name``, in DER.
-
-    Args:
-        others: the files with the CAs of other clients and of peers. Workloads must not get the rights of those.
-
-    Raises:
-        OSError, ValueError: a file cannot be read, or has a CA that ``others`` trust, too.
-    """
-    from cryptography import x509
-    from cryptography.hazmat.primitives.serialization import Encoding
-
-    def blocks(file: str) -> list[bytes]:
-        return PEM_CERTIFICATE.findall(Path(file).read_bytes())
-
-    authorities = [x509.load_der_x509_certificate(b64decode(block)) for block in blocks(name)]
-    if not authorities:
-        raise ValueError("there is no certificate in PEM format in it")
-    for file in others:
-        for other, authority in product(map(b64decode, blocks(file)), authorities):
-            if _is_or_has_issued(other, authority):
-                subject = authority.subject.rfc4514_string()
-                raise ValueError(f"{file} already trusts the CA {subject!r}; workloads need a separate CA")
-    return [authority.public_bytes(Encoding.DER) for authority in authorities]
-
-
-def _is_or_has_issued(der: bytes, authority: x509.Certificate) -> bool:
-    """Whether the certificate ``der`` has the key of ``authority``, or has signed it."""
-    from cryptography import x509
-    from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-
-    # These errors mean another issuer, or one of the public CAs that cryptography cannot read.
-    with suppress(InvalidSignature, TypeError, UnsupportedAlgorithm, ValueError):
-        other = x509.load_der_x509_certificate(der)
-        if other.public_key() != authority.public_key():
-            authority.verify_directly_issued_by(other)
-        return True
-    return False
+    return [authority for authority in authorities if not is_revoked(authority)]
 
 
 def foreign_issuer(crl: str, authorities: str) -> str:

@@ -3,7 +3,8 @@
 The options work as in etcd (``client/pkg/transport/listener.go``): a certificate and key enable TLS; a trusted CA by
 itself already requires client certificates. The minimum is TLS 1.2.
 
-The command line makes single calls without Twisted, so this module does not import it.
+The command line makes single calls without Twisted, so this module does not import it. What only servers need is
+imported late.
 """
 
 from __future__ import annotations
@@ -12,17 +13,20 @@ import ssl
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from twistedkv.protocols.tls.certificates import (
     CertificateRules,
     checked_context,
+    not_revoked,
     read_crl,
+    set_client_check,
     set_rules,
-    trust_workloads,
     trusted_authorities,
-    workload_authorities,
 )
+
+if TYPE_CHECKING:  # This package is slow to import, and seldom needed.
+    from cryptography import x509
 
 SERVER_ALPN: Final = ("h2", "http/1.1")
 CLIENT_ALPN: Final = ("h2",)
@@ -51,8 +55,9 @@ class TLSConfig:
     # Whether clients without a certificate are accepted. What they may do is checked later.
     admits_browsers: bool = False
     revoked_file: str = ""  # The file with the IDs of revoked keys, one on each line. It need not exist.
-    workload_ca_file: str = ""  # More CAs for a listener. Their clients are known only by their SPIFFE ID.
-    peer_ca_file: str = ""  # The CAs of the peer port, which must not trust those of workloads.
+    workload_ca_file: str = ""  # The CAs whose clients are known only by their SPIFFE ID.
+    admits_workloads: bool = False  # Whether a listener accepts those clients. Otherwise it refuses them.
+    peer_ca_file: str = ""  # The CAs of the peer port, which must not include those of workloads.
 
     @property
     def requires_client_certificate(self) -> bool:
@@ -61,7 +66,7 @@ class TLSConfig:
 
 
 def server_context(
-    config: TLSConfig, alpn: tuple[str, ...] = SERVER_ALPN, workload_cas: Sequence[bytes] = ()
+    config: TLSConfig, alpn: tuple[str, ...] = SERVER_ALPN, workload_cas: Sequence[x509.Certificate] = ()
 ) -> ssl.SSLContext:
     """The context of a listener.
 
@@ -72,6 +77,8 @@ def server_context(
     Raises:
         CertificateError: the files are unusable.
     """
+    from twistedkv.protocols.tls.issuers import IssuerCheck
+
     if not config.cert_file or not config.key_file:
         raise CertificateError("a TLS server needs both a certificate file and a key file")
     context = _new_context(ssl.PROTOCOL_TLS_SERVER, config)
@@ -83,20 +90,26 @@ def server_context(
     if config.requires_client_certificate:
         context.verify_mode = ssl.CERT_OPTIONAL if config.admits_browsers else ssl.CERT_REQUIRED
         _load_trust(context, config, ssl.Purpose.CLIENT_AUTH)
-        if workload_cas:
-            try:
-                trust_workloads(context, workload_cas)
-            except ssl.SSLError as error:
-                raise CertificateError(f"workload CA {config.workload_ca_file}: {error}") from error
+    check = IssuerCheck()
+    set_client_check(context, check)
+    try:
+        if workload_cas and config.admits_workloads:
+            check.trust_workloads(context, not_revoked(workload_cas, config.crl_file))
+        elif workload_cas:
+            check.refuse_workloads(workload_cas)
+    except (OSError, ValueError) as error:
+        raise CertificateError(f"workload CA {config.workload_ca_file}: {error}") from error
     return context
 
 
-def read_workload_cas(config: TLSConfig) -> list[bytes]:
-    """The CAs in ``config.workload_ca_file``, in DER; none if that is not set.
+def read_workload_cas(config: TLSConfig) -> list[x509.Certificate]:
+    """The CAs in ``config.workload_ca_file``; none if that is not set.
 
     Raises:
         CertificateError: the file is unusable.
     """
+    from twistedkv.protocols.tls.issuers import workload_authorities
+
     name = config.workload_ca_file
     try:
         return workload_authorities(name, filter(None, (config.trusted_ca_file, config.peer_ca_file))) if name else []

@@ -39,7 +39,6 @@ from twistedkv.protocols.tls.certificates import (
     peer_chain,
     rules_of,
     set_rules,
-    workload_of,
 )
 from twistedkv.protocols.tls.contexts import (
     CLIENT_ALPN,
@@ -51,6 +50,7 @@ from twistedkv.protocols.tls.contexts import (
     server_context,
 )
 from twistedkv.protocols.tls.handshakes import HandshakeLimiter
+from twistedkv.protocols.tls.issuers import workload_of
 from twistedkv.protocols.tls.refusals import HTTP2_REFUSAL, RevocationEnforcer
 
 if TYPE_CHECKING:  # This package is slow to import, and seldom needed.
@@ -167,7 +167,7 @@ class ServerContext(ReloadingContext[ssl.SSLContext]):
     def __init__(self, config: TLSConfig, clock: IReactorTime, alpn: tuple[str, ...] = SERVER_ALPN) -> None:
         super().__init__(config, clock, partial(self._new_context, alpn))
         self.enforcement = RevocationEnforcer(clock.seconds)
-        self._workload_cas: list[bytes] = []
+        self._workload_cas: list[x509.Certificate] = []
 
     def _new_context(self, alpn: tuple[str, ...]) -> ssl.SSLContext:
         """Load the files. A platform writes the workloads' CAs, and its errors must not hold back the other files."""

@@ -101,6 +101,8 @@ def _check_issuer(config: TLSConfig) -> None:
     """Warn if no trusted authority has issued the revocation list. Like etcd, we use it nevertheless."""
     with suppress(OSError, ValueError):  # A file has changed since it was loaded.
         issuer = config.crl_file and config.trusted_ca_file and foreign_issuer(config.crl_file, config.trusted_ca_file)
+        if issuer and config.admits_workloads and config.workload_ca_file:
+            issuer = foreign_issuer(config.crl_file, config.workload_ca_file)
         if issuer:
             _log.warn(
                 "the revocation list {crl} was issued by {issuer}, which is not in {authorities}",

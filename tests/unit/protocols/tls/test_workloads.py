@@ -6,9 +6,12 @@ import codecs
 import contextlib
 import ssl
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from random import Random
 
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -16,9 +19,10 @@ from tests.support.security.pki import ensure_certificates, renew_certificates
 from tests.support.security.platforms import WEB, PlatformCA
 from tests.unit.protocols.tls.configs import server_config
 from twistedkv.app.pki.files.directory import KeyPairFiles, read_certificate
-from twistedkv.protocols.tls.certificates import workload_of
+from twistedkv.client.transport.renewal import is_check_due
 from twistedkv.protocols.tls.contexts import CertificateError, TLSConfig, client_context
 from twistedkv.protocols.tls.issued import CA_NAME, DER
+from twistedkv.protocols.tls.issuers import workload_of
 from twistedkv.protocols.tls.layer import RELOAD_INTERVAL_S, ServerContext
 from twistedkv.protocols.tls.spiffe import check_id, has_spiffe_id
 
@@ -35,8 +39,9 @@ class WorkloadTests(SynchronousTestCase):
         self.home, self.clock = Path(self.mktemp()).absolute(), Clock()
         self.made = ensure_certificates(self.home)
         self.platform, self.file = PlatformCA.create(), self.home / "platform.crt"
-        self.config = replace(server_config(self.made), workload_ca_file=str(self.file))
+        self.config = replace(server_config(self.made), workload_ca_file=str(self.file), admits_workloads=True)
         self.server = ServerContext(self.config, self.clock)
+        self.sides: list[ssl.SSLObject] = []
         self.trust(self.platform.pem)
 
     def trust(self, content: bytes) -> None:
@@ -48,10 +53,16 @@ class WorkloadTests(SynchronousTestCase):
 
     def connect(self, pair: KeyPairFiles) -> str | None:
         """The SPIFFE ID that the server sees; empty for another client, and None if the handshake fails."""
+        return self.handshake(client_context(self.config_of(pair)))
+
+    def config_of(self, pair: KeyPairFiles) -> TLSConfig:
+        return TLSConfig(str(pair.certificate), str(pair.key), str(self.made.ca.certificate))
+
+    def handshake(self, context: ssl.SSLContext, session: ssl.SSLSession | None = None) -> str | None:
         to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-        context = client_context(TLSConfig(str(pair.certificate), str(pair.key), str(self.made.ca.certificate)))
-        self.client = context.wrap_bio(to_client, to_server, server_hostname="localhost")
+        self.client = context.wrap_bio(to_client, to_server, server_hostname="localhost", session=session)
         server = self.server.wrap(to_server, to_client)
+        self.sides.append(server)  # OpenSSL would drop the session with it
         for side in (self.client, server, self.client):
             with contextlib.suppress(ssl.SSLWantReadError):
                 side.do_handshake()
@@ -59,7 +70,55 @@ class WorkloadTests(SynchronousTestCase):
             server.do_handshake()
         except ssl.SSLError:
             return None
+        finally:
+            with contextlib.suppress(ssl.SSLError):
+                self.client.do_handshake()
         return workload_of(server)
+
+    def test_resumed_sessions(self) -> None:
+        """A resumed session of TLS 1.2 has the result of its first handshake, also if that was a refusal."""
+        cluster = PlatformCA.of(self.made.ca)
+        for authority, fields, expected in (
+            (self.platform, {}, WEB),
+            (self.platform, {"uris": []}, None),
+            (cluster, {}, ""),
+            (PlatformCA.create(parent=cluster), {}, None),
+        ):
+            config = self.config_of(self.issue(authority, subject="CN=root", **fields))
+            context = client_context(replace(config, max_version=ssl.TLSVersion.TLSv1_2))
+            results = [self.handshake(context), self.handshake(context, self.client.session)]
+            self.assertEqual((results, self.client.session_reused), ([expected, expected], True))
+
+    def test_peer_port(self) -> None:
+        """Workloads are refused even if their CA is far below the port's, or is added to the port's file later."""
+        root, trusted = PlatformCA.create("O=Root"), self.home / "peers.crt"
+        below = PlatformCA.create("O=Pods", middle := PlatformCA.create("O=Middle", root))
+        trusted.write_bytes(root.pem)
+        self.trust(below.pem + self.platform.pem)
+        self.server = ServerContext(
+            replace(self.config, trusted_ca_file=str(trusted), admits_workloads=False), self.clock
+        )
+        for content in (root.pem, root.pem + self.platform.pem):
+            trusted.write_bytes(content)
+            self.clock.advance(RELOAD_INTERVAL_S)
+            self.assertEqual([self.connect(self.issue(ca)) for ca in (middle, below, self.platform)], ["", None, None])
+
+    def test_revoked_intermediate_ca(self) -> None:
+        """It is not trusted, although it is in the file and the client does not send it."""
+        middle, now = replace(PlatformCA.create("O=Middle", self.platform), chain=b""), datetime.now(UTC)
+        revoked = x509.RevokedCertificateBuilder(middle.certificate.serial_number, now).build()
+        crl = x509.CertificateRevocationListBuilder(middle.certificate.issuer, now, now + timedelta(1), [], [revoked])
+        (self.home / "crl").write_bytes(crl.sign(self.platform.key, hashes.SHA256()).public_bytes(DER))
+        self.trust(self.platform.pem + middle.pem)
+        self.assertEqual(self.connect(self.issue(middle)), WEB)
+        self.server = ServerContext(replace(self.config, crl_file=str(self.home / "crl")), self.clock)
+        self.assertEqual([self.connect(self.issue(ca)) for ca in (middle, self.platform)], [None, WEB])
+
+    def test_renewal(self) -> None:
+        """A client asks the cluster to renew only the cluster's certificates, with an ID or not."""
+        for authority, expected in ((self.platform, False), (PlatformCA.of(self.made.ca), True)):
+            pair = self.issue(authority, subject="CN=ann,OU=twistedkv user")
+            self.assertEqual(is_check_due(self.config_of(pair)), expected)
 
     def test_ids(self) -> None:
         for text in (WEB, "spiffe://a_b-1.c/A_b-1.c/...", "spiffe://a/.b", "spiffe://a/" + "b" * 2037):

@@ -29,6 +29,7 @@ def tls_for_clients(config: Config) -> TLSConfig:
         admits_browsers=config.enable_ui,
         revoked_file=_revoked_file_for(config, config.trusted_ca_file),
         workload_ca_file=config.workload_ca_file,
+        admits_workloads=True,
         peer_ca_file=config.peer_trusted_ca_file,
     )
 
@@ -60,6 +61,7 @@ def tls_for_peers(config: Config) -> TLSConfig:
         max_version=config.tls_max_version,
         checks_origin=not config.peer_skip_client_san_verification,
         revoked_file=_revoked_file_for(config, config.peer_trusted_ca_file),
+        workload_ca_file=config.workload_ca_file,
     )
 
 
