@@ -45,6 +45,11 @@ class PlatformCA:
         """An existing CA, such as the cluster's."""
         return cls(read_certificate(files), own_key(files))
 
+    def renewed(self) -> PlatformCA:
+        """This root CA with another certificate for the same key."""
+        name = self.certificate.subject
+        return PlatformCA(self._sign(_builder(self.key, name, [], True, ("key_cert_sign", "crl_sign"))), self.key)
+
     @property
     def pem(self) -> bytes:
         """Its certificate."""

@@ -90,15 +90,13 @@ def server_context(
     if config.requires_client_certificate:
         context.verify_mode = ssl.CERT_OPTIONAL if config.admits_browsers else ssl.CERT_REQUIRED
         _load_trust(context, config, ssl.Purpose.CLIENT_AUTH)
-    check = IssuerCheck()
-    set_client_check(context, check)
     try:
+        check = IssuerCheck(workload_cas)
         if workload_cas and config.admits_workloads:
             check.trust_workloads(context, not_revoked(workload_cas, config.crl_file))
-        elif workload_cas:
-            check.refuse_workloads(workload_cas)
     except (OSError, ValueError) as error:
         raise CertificateError(f"workload CA {config.workload_ca_file}: {error}") from error
+    set_client_check(context, check)
     return context
 
 

@@ -10,6 +10,7 @@ import sys
 from base64 import b64decode
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from datetime import UTC, datetime
 from hashlib import sha256
 from itertools import product
 from pathlib import Path
@@ -30,11 +31,14 @@ class IssuerCheck:
 
     A resumed session of TLS 1.2 has no such path. Python cannot turn off the context's cache of sessions, which also
     has those that were refused after their handshake. So this object remembers the certificates that it has accepted.
+
+    Args:
+        workload_cas: a client below one of their keys is a workload or is refused, even if another CA is above them.
     """
 
-    def __init__(self) -> None:
-        self._workload_cas: set[bytes] = set()  # These are certificates in DER.
-        self._refused_keys: list[bytes] = []  # These are encoded as in a certificate.
+    def __init__(self, workload_cas: Sequence[x509.Certificate]) -> None:
+        self._workload_keys = [_encoded_key(authority) for authority in workload_cas]
+        self._workload_cas: set[bytes] = set()  # The trusted ones, in DER.
         self._accepted: dict[bytes, str] = {}  # Results by the certificate's hash, the least recently used first.
 
     def trust_workloads(self, context: ssl.SSLContext, authorities: Sequence[x509.Certificate]) -> None:
@@ -45,13 +49,6 @@ class IssuerCheck:
         if authorities:
             context.load_verify_locations(cadata=b"".join(self._workload_cas))
 
-    def refuse_workloads(self, authorities: Sequence[x509.Certificate]) -> None:
-        """Refuse the clients of these CAs, even if they are below a CA that the context trusts."""
-        from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-
-        keys = (authority.public_key() for authority in authorities)
-        self._refused_keys = [key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo) for key in keys]
-
     def __call__(self, connection: ssl.SSLObject | ssl.SSLSocket) -> None:
         """Check a client at the end of its handshake. Raises ssl.SSLCertVerificationError to refuse it."""
         certificate = connection.getpeercert(binary_form=True)
@@ -60,7 +57,7 @@ class IssuerCheck:
         accepted, digest = self._accepted, sha256(certificate).digest()
         if not connection.session_reused:
             workload = self._check_path(_verified_path(connection))
-        elif digest in accepted:
+        elif digest in accepted and not (accepted[digest] and _has_expired(certificate)):
             workload = accepted[digest]
         else:
             raise ssl.SSLCertVerificationError(1, "the client has resumed a session that was refused or is too old")
@@ -73,13 +70,15 @@ class IssuerCheck:
 
     def _check_path(self, path: Sequence[bytes]) -> str:
         """Check a path from a client's certificate to a trusted CA. Returns the SPIFFE ID of a workload, or ""."""
-        if any(key in certificate for key in self._refused_keys for certificate in path):
-            raise ssl.SSLCertVerificationError(1, "the certificate is from a CA for workloads")
         if path[-1] in self._workload_cas:
             try:
                 return spiffe_id(path[0])
             except ValueError as error:
                 raise ssl.SSLCertVerificationError(1, f"the certificate of a workload is invalid: {error}") from error
+        if any(key in certificate for key in self._workload_keys for certificate in path):
+            raise ssl.SSLCertVerificationError(
+                1, "the certificate is from a CA for workloads, not for other clients or peers"
+            )
         # Our CAs allow intermediate CAs only in order to cross-sign for servers. If somebody made one with a stolen
         # key, the registry would not list its clients.
         if len(path) > _DIRECT_PATH and OUR_AUTHORITY.encode() in path[-1]:
@@ -91,6 +90,20 @@ class IssuerCheck:
 def workload_of(connection: ssl.SSLObject) -> str:
     """The SPIFFE ID that an :class:`IssuerCheck` has found; empty unless the other side is a workload."""
     return str(vars(connection).get("workload", ""))
+
+
+def _encoded_key(authority: x509.Certificate) -> bytes:
+    """The public key as each certificate for it contains it."""
+    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+    return authority.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+
+
+def _has_expired(der: bytes) -> bool:
+    """A session lasts two hours, which may be longer than the certificate of a workload."""
+    from cryptography import x509
+
+    return x509.load_der_x509_certificate(der).not_valid_after_utc < datetime.now(UTC)
 
 
 def _verified_path(connection: ssl.SSLObject | ssl.SSLSocket) -> list[bytes]:
@@ -112,11 +125,17 @@ def workload_authorities(name: str, others: Iterable[str]) -> list[x509.Certific
         OSError, ValueError: a file cannot be read, or has a CA that ``others`` trust, too.
     """
     from cryptography import x509
+    from cryptography.exceptions import UnsupportedAlgorithm
 
     def blocks(file: str) -> list[bytes]:
         return PEM_CERTIFICATE.findall(Path(file).read_bytes())
 
-    authorities = [x509.load_der_x509_certificate(b64decode(block)) for block in blocks(name)]
+    try:
+        authorities = [x509.load_der_x509_certificate(b64decode(block)) for block in blocks(name)]
+        for authority in authorities:
+            authority.public_key()
+    except (UnsupportedAlgorithm, x509.InvalidVersion) as error:
+        raise ValueError(str(error)) from error
     if not authorities:
         raise ValueError("there is no certificate in PEM format in it")
     for file in others:

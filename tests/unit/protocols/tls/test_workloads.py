@@ -9,6 +9,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
@@ -20,6 +21,7 @@ from tests.support.security.platforms import WEB, PlatformCA
 from tests.unit.protocols.tls.configs import server_config
 from twistedkv.app.pki.files.directory import KeyPairFiles, read_certificate
 from twistedkv.client.transport.renewal import is_check_due
+from twistedkv.protocols.tls import issuers
 from twistedkv.protocols.tls.contexts import CertificateError, TLSConfig, client_context
 from twistedkv.protocols.tls.issued import CA_NAME, DER
 from twistedkv.protocols.tls.issuers import workload_of
@@ -88,6 +90,25 @@ class WorkloadTests(SynchronousTestCase):
             context = client_context(replace(config, max_version=ssl.TLSVersion.TLSv1_2))
             results = [self.handshake(context), self.handshake(context, self.client.session)]
             self.assertEqual((results, self.client.session_reused), ([expected, expected], True))
+
+    def test_resumed_after_expiry(self) -> None:
+        """A session does not outlast the certificate of a workload. Other clients keep theirs."""
+        later = datetime.now(UTC) + timedelta(minutes=61)
+        self.patch(issuers, "datetime", SimpleNamespace(now=lambda _: later))
+        for authority, expected in ((self.platform, [WEB, None]), (PlatformCA.of(self.made.ca), ["", ""])):
+            config = self.config_of(self.issue(authority))
+            context = client_context(replace(config, max_version=ssl.TLSVersion.TLSv1_2))
+            self.assertEqual([self.handshake(context), self.handshake(context, self.client.session)], expected)
+
+    def test_key_in_both_files(self) -> None:
+        """Workloads do not become other clients if their CA's key is added to those CAs in another certificate."""
+        trusted, pair = self.home / "clients.crt", self.issue(subject="CN=root")
+        trusted.write_bytes(self.made.ca.certificate.read_bytes())
+        self.server = ServerContext(replace(self.config, trusted_ca_file=str(trusted)), self.clock)
+        self.assertEqual(self.connect(pair), WEB)
+        trusted.write_bytes(trusted.read_bytes() + self.platform.renewed().pem)
+        self.clock.advance(RELOAD_INTERVAL_S)
+        self.assertEqual([self.connect(each) for each in (pair, self.made.client)], [None, ""])
 
     def test_peer_port(self) -> None:
         """Workloads are refused even if their CA is far below the port's, or is added to the port's file later."""
@@ -175,7 +196,9 @@ class WorkloadTests(SynchronousTestCase):
         (self.home / "peers.crt").write_bytes(peers.pem)
         config = replace(self.config, peer_ca_file=str(self.home / "peers.crt"))
         shared = (cluster, peers, PlatformCA.create(parent=cluster), PlatformCA.create(parent=peers))
+        p256, der = bytes.fromhex("2a8648ce3d030107"), self.platform.certificate.public_bytes(DER)
         for content in (
+            ssl.DER_cert_to_PEM_cert(der.replace(p256, p256[:-1] + b"\x7f")).encode(),  # an unknown curve
             b"",
             b"text",
             self.platform.pem.replace(b"MII", b"AAA"),
