@@ -52,7 +52,7 @@ _UNUSUAL: Final = (
     *(f"{method} app/a" for method in ("POST", "PATCH", "HEAD", "OPTIONS")),
     *(f"{method} app/a?cas={cas}" for method in ("PUT", "DELETE") for cas in ("", "x", -1, 1.5, 2**64 - 1, 2**64)),
     *(f"PUT app/a?{query}" for query in ("flags=0", "flags=7", "flags=x", "acquire=s", "release=s", "recurse", "dc=x")),
-    *(f"PUT app/{key}" for key in ("%FF", "%zz", "%00", "%2Fb", "./b", "b/../c")),
+    *(f"PUT app/{key}" for key in ("%FF", "%00", "%2Fb", "./b", "b/../c")),
     *(f"GET app/a?{query}" for query in ("index=-1", "index=x", "index=", "wait=x", "stale&consistent", "dc=x")),
     *("GET app/?keys&seperator=/", "GET app/?keys&separator=a&separator=/", "PUT app/a?cas=0&cas=1"),
     *("GET other/?recurse", "GET other/?keys", "DELETE other/?recurse", "DELETE app/a?recurse&cas=1"),
@@ -171,6 +171,8 @@ class DifferentialTests(ServeCase):
             found += self.differences(*line.split(" "))
         for size in (512 << 10, (512 << 10) + 1):
             found += self.differences("PUT", "app/large", bytes(size))
+        # Consul closes the connection after this request's first line. A body that arrives then causes a reset.
+        found += self.differences("PUT", "app/%zz", b"")
         if found:
             self.fail("\n".join(found))
         self.assertEqual(self.needed, set(_DIFFERENCES))
