@@ -15,9 +15,10 @@ TRIAL := $(PY) -m twisted.trial
 # Tests with real processes mostly wait for them, so more of them run at a time than there are cores.
 TIER := $(TRIAL) -j 4
 # These measure how soon something happens, or how much CPU time it takes, so few of them run at a time.
-TIMED_TESTS := $(patsubst %,tests/long/test_%.py,alerts bucket etcdctl_check idle lost_network outages services_outage standby)
+TIMED_TESTS := $(patsubst %,tests/long/%.py,monitoring/test_alerts backups/test_bucket compat/test_etcdctl_check \
+	cluster/test_idle databases/test_lost_network discovery/test_outages discovery/test_services_outage databases/test_standby)
 # These need all CPU time, so they run one at a time.
-LOAD_TESTS := tests/long/test_busy_leader.py tests/long/tools/test_headline.py
+LOAD_TESTS := tests/long/cluster/test_busy_leader.py tests/long/tools/test_headline.py
 UNTIMED_TESTS = $(filter-out $(TIMED_TESTS) $(LOAD_TESTS),$(shell find tests/long -name 'test_*.py' | sort))
 
 # For `make lock`. With UPGRADE=--upgrade-package=NAME, or an empty UPGRADE, the other packages keep their versions.
@@ -173,13 +174,13 @@ etcd: .venv/.dev ## Build the releases of etcd that tests and benchmarks compare
 	$(PY) -m tests.support.etcd
 
 helm: .venv/.dev ## Install Helm for the tests of the chart with micromamba, unless it is there.
-	$(PY) -m tests.support.servers.chart
+	$(PY) -m tests.support.servers.launchers.chart
 
 seaweedfs: .venv/.dev ## Install SeaweedFS, an S3 server for the tests of backups, with micromamba, unless it is there.
-	$(PY) -m tests.support.servers.s3
+	$(PY) -m tests.support.servers.launchers.s3
 
 consul: .venv/.dev ## Install Consul, Traefik and a Prometheus with Consul's discovery for the tests, with micromamba, once.
-	$(PY) -m tests.support.servers.consul
+	$(PY) -m tests.support.servers.launchers.consul
 
 openapi-tools: .venv/.dev ## Install Schemathesis and a generator of clients for the tests, once, and print their Python.
 	@$(PY) -m tests.support.openapi

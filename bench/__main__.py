@@ -28,9 +28,9 @@ from bench.report import Figures, machine, tables
 from tests.support.clients.library import client_of
 from tests.support.clients.users import PASSWORD, enable_users
 from tests.support.etcd import REFERENCE
-from tests.support.servers.cluster import ClusterOfProcesses
-from tests.support.servers.processes import EtcdProcess, ServerProcess, TwistedkvProcess
-from tests.support.servers.shared import V2_OPTIONS
+from tests.support.servers.launchers.cluster import ClusterOfProcesses
+from tests.support.servers.launchers.processes import EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.shared import V2_OPTIONS
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.methods import AUTHENTICATE, ROLE_ADD, ROLE_GRANT_PERMISSION, USER_ADD, USER_GRANT_ROLE
 from twistedkv.pb.rpc_pb2 import (

@@ -21,10 +21,10 @@ from pathlib import Path
 
 from bench.services import row
 from tests.support.clients.twistedkvctl import environment_at
-from tests.support.servers.cluster import until
-from tests.support.servers.consul import consul_settings, program
-from tests.support.servers.processes import HANG_S, TLSFiles, TwistedkvProcess, cpu_seconds_of, free_ports
-from tests.support.servers.serving import HOST, request
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.consul import consul_settings, program
+from tests.support.servers.launchers.processes import HANG_S, TLSFiles, TwistedkvProcess, cpu_seconds_of, free_ports
+from tests.support.servers.launchers.serving import HOST, request
 
 _PREFIXES, _QUERIES_EACH, _KEYS_EACH = 100, 10, 10
 _WRITES = 2000

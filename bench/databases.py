@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from uuid import uuid4
 
 from bench.large.usage import cpu_s, family_cpu_s
-from tests.support.servers import mysql, postgresql
+from tests.support.servers.launchers import mysql, postgresql
 
 # MariaDB's defaults, in place of the small sizes that tests use.
 _MYSQL_SETTINGS = (

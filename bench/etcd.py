@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cached_property
 
 from tests.support.etcd import V3_7
-from tests.support.servers.processes import EtcdProcess, free_ports
+from tests.support.servers.launchers.processes import EtcdProcess, free_ports
 
 
 class TwoPortEtcdProcess(EtcdProcess):

@@ -22,7 +22,7 @@ from typing import Final
 from hpack import Encoder
 
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 SECONDS: Final = 10.0

@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from tests.support.servers.processes import ServerProcess, TLSFiles
+from tests.support.servers.launchers.processes import ServerProcess, TLSFiles
 
 VERSION: Final = "0.17.8"
 _BUILD_TIMEOUT_S: Final = 1800

@@ -23,8 +23,8 @@ from typing import Final
 from tests.kubernetes.client import KubernetesClient, Object
 from tests.kubernetes.processes import ApiServerProcess
 from tests.support.etcd import V3_7
-from tests.support.servers.cluster import ClusterOfProcesses, Make
-from tests.support.servers.processes import Etcd37Process, TwistedkvProcess
+from tests.support.servers.launchers.cluster import ClusterOfProcesses, Make
+from tests.support.servers.launchers.processes import Etcd37Process, TwistedkvProcess
 
 OBJECTS: Final = 1000
 THREADS: Final = 16

@@ -18,7 +18,7 @@ from bench.headline.generators import H2load, Load, Method
 from bench.headline.report import Ratio, median_pair
 from bench.headline.runs import total_cpu_s
 from bench.report import machine, markdown
-from tests.support.servers.cluster import ClusterOfProcesses
+from tests.support.servers.launchers.cluster import ClusterOfProcesses
 
 # The rates are in reads per second. A cluster is measured idle last, when the work of its start is over.
 RATES: Final = (200, 10, 0)

@@ -29,7 +29,7 @@ from bench.objects import ObjectLoad
 from bench.streaming import FanOut, KeepAliveLoad, PutLoad, WatchLoad
 from tests import ROOT
 from tests.support.load.loop import Loop
-from tests.support.servers.processes import cpu_seconds_of
+from tests.support.servers.launchers.processes import cpu_seconds_of
 from twistedkv.pb import rpc_pb2 as pb
 
 WARM_UP_S = 0.2

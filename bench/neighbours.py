@@ -29,8 +29,8 @@ from bench.load import allow_open_files, key_of
 from bench.report import Figures, machine, markdown
 from bench.streaming import FanOut, PutLoad, WatchLoad
 from tests.support.load.loop import LoadError, Loop
-from tests.support.servers.cluster import ClusterOfProcesses
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.cluster import ClusterOfProcesses
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import PUT, RANGE
 from twistedkv.protocols.grpc.client import GrpcClientConnection

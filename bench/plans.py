@@ -18,7 +18,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import react
 
 from bench.report import markdown
-from tests.support.servers.processes import Etcd37Process, EtcdProcess, TwistedkvProcess
+from tests.support.servers.launchers.processes import Etcd37Process, EtcdProcess, TwistedkvProcess
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint

@@ -24,8 +24,8 @@ from bench.load import allow_open_files, key_of
 from bench.report import markdown
 from bench.streaming import WatchSource
 from tests.support.load.loop import LoadError, Loop
-from tests.support.servers.processes import TLSFiles, TwistedkvProcess
-from tests.support.servers.shared import V2_OPTIONS
+from tests.support.servers.launchers.processes import TLSFiles, TwistedkvProcess
+from tests.support.servers.launchers.shared import V2_OPTIONS
 
 _VALUE = b"v" * 256
 _WRITERS = 20

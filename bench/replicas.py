@@ -18,8 +18,8 @@ from bench.connections import GrpcLoad
 from bench.streaming import FanOut, PutLoad, WatchLoad
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.load.loop import ConnectionLoad, Loop
-from tests.support.servers.cluster import ClusterOfProcesses
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.cluster import ClusterOfProcesses
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 REPLICAS = 2

@@ -25,8 +25,8 @@ from twisted.names import dns
 
 from tests.support.clients.twistedkvctl import environment_at
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import TLSFiles, TwistedkvProcess, cpu_seconds_of, free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TLSFiles, TwistedkvProcess, cpu_seconds_of, free_ports
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest, RangeResponse
 

@@ -25,7 +25,7 @@ from bench.headline.report import Ratio
 from bench.kine import VERSION, KineMissingError, KineProcess, build
 from bench.load import WARM_UP_S, Job, run_in_process
 from tests.support.released.program import PROCESSES
-from tests.support.servers.processes import ServerProcess, TLSFiles, TwistedkvProcess
+from tests.support.servers.launchers.processes import ServerProcess, TLSFiles, TwistedkvProcess
 
 VALUE_BYTES = 256
 KEYS = 10_000  # The number of distinct keys that the puts write.

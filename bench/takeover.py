@@ -12,8 +12,8 @@ import time
 from pathlib import Path
 
 from tests.support.load.manykeys import check_keys, load_keys
-from tests.support.servers.cluster import ClusterOfProcesses, successor_of
-from tests.support.servers.processes import EtcdProcess
+from tests.support.servers.launchers.cluster import ClusterOfProcesses, successor_of
+from tests.support.servers.launchers.processes import EtcdProcess
 
 KEYS = 1_000_000
 MAX_S = 60.0

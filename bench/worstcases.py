@@ -22,7 +22,7 @@ from tests.support.clients.v3 import GrpcioClient
 from tests.support.measurement import worstcases
 from tests.support.measurement.cputime import cpu_seconds
 from tests.support.members.rest import Connection, RestMember
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess
 from tests.support.v2.treecase import NOON_NS, RecordingHub
 from twistedkv.gocompat.forms import FormReader
 from twistedkv.keyspace.linediff import line_diff

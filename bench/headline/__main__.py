@@ -20,7 +20,7 @@ from bench.headline.report import Pairs, Results, as_markdown, cell, chart
 from bench.headline.tables import DEFAULT_TABLES, SUMMARY, TABLES, Table
 from bench.report import machine
 from tests.support.etcd.clients import benchmark_binary
-from tests.support.servers.network import can_create_namespaces, run_in_new_network
+from tests.support.servers.faults.network import can_create_namespaces, run_in_new_network
 
 
 def measure(

@@ -20,9 +20,9 @@ from bench.headline.generators import KEY, VALUE, LoadFailed
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.released.program import PROCESSES
 from tests.support.security.pki import ensure_certificates
-from tests.support.servers.cluster import ClusterOfProcesses
-from tests.support.servers.network import Machine
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.faults.network import Machine
+from tests.support.servers.launchers.cluster import ClusterOfProcesses
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess
 from twistedkv.pb import auth_pb2, rpc_pb2
 from twistedkv.protocols.tls.issued import CLIENT_NAME
 

@@ -1,7 +1,7 @@
 """Distance and slow disks, which treat each program alike because they work through the kernel.
 
 The threads that this module starts end with the process. It is meant for one that
-:func:`tests.support.servers.network.run_in_new_network` has started.
+:func:`tests.support.servers.faults.network.run_in_new_network` has started.
 """
 
 from __future__ import annotations

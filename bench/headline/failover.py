@@ -14,7 +14,7 @@ from typing import Final
 from bench.headline.clusters import Server, Setup, started_cluster
 from bench.headline.generators import KEY, VALUE, LoadFailed
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.processes import HANG_S
 from twistedkv.pb.rpc_pb2 import PutRequest
 
 CLIENTS: Final = 20

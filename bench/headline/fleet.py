@@ -14,7 +14,7 @@ from bench.headline.clusters import Cluster, Server, Setup, started_cluster
 from bench.headline.generators import LoadFailed
 from bench.headline.runs import total_cpu_s
 from tests.applications.programs import etcd_go_program
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.processes import HANG_S
 
 _TTL_S: Final = 10.0  # as in fleet.go
 _BETWEEN_RESTARTS_S: Final = 3.0  # from when a member is healthy until the next one stops

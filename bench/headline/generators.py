@@ -14,7 +14,7 @@ from typing import Final, Protocol
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.etcd.clients import benchmark_binary
 from tests.support.programs import require
-from tests.support.servers.processes import HANG_S, ServerProcess
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 from twistedkv.protocols.grpc.framing import frame_message
 

@@ -12,7 +12,7 @@ from typing import Final
 from bench.headline.clusters import Cluster, Server, Setup, put, started_cluster
 from bench.headline.generators import EtcdBenchmark, Generator, Load, LoadFailed, Method, Sent
 from bench.large.usage import cpu_s
-from tests.support.servers.processes import HANG_S, ServerProcess
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 from twistedkv.server.persistence.writebehind import DELAY_S
 
 _WARM_UPS: Final = 3  # Each warm-up determines how many requests the next one needs.

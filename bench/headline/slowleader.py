@@ -13,8 +13,8 @@ from typing import Final
 from bench.headline.clusters import Server, Setup, started_cluster
 from bench.headline.generators import KEY, VALUE, LoadFailed
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.processes import ServerProcess
-from tests.support.servers.starvation import PERIOD_S, starved
+from tests.support.servers.faults.starvation import PERIOD_S, starved
+from tests.support.servers.launchers.processes import ServerProcess
 from twistedkv.pb.rpc_pb2 import PutRequest
 
 SETTLING_S: Final = 30  # from the start of the fault to the measurement

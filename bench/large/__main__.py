@@ -30,7 +30,7 @@ from bench.large.probe import Probe
 from bench.large.starts import Million, TenMillion
 from bench.large.v2 import Tree
 from tests import ROOT
-from tests.support.servers.processes import TLSFiles
+from tests.support.servers.launchers.processes import TLSFiles
 
 _TABLES = (
     ("one member", (Keys, Objects, Values, History, Tree), report.ONE_MEMBER),

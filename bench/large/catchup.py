@@ -11,8 +11,8 @@ from threading import Event
 from bench.large.client import expect
 from bench.large.dataset import DataSet, value_of
 from bench.large.deployment import ETCD
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 PUTS_PER_S = 2_000

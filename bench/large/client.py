@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 
 from tests.support.clients.v3 import BY_REQUEST, SNAPSHOT, WATCH, Rpc
 from tests.support.load.loop import LoadError, Loop
-from tests.support.servers.processes import ServerProcess, TLSFiles
+from tests.support.servers.launchers.processes import ServerProcess, TLSFiles
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.protocols.grpc.client import GrpcClientConnection

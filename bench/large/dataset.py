@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 
 from bench.large.client import Connections, expect
 from bench.large.deployment import SERVERS, Deployment, Figures
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.launchers.processes import ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_end
 

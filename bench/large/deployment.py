@@ -22,8 +22,8 @@ from bench.etcd import TwoPortEtcdProcess
 from bench.large.client import TIMEOUT_S, Client
 from bench.large.probe import Probe, Target
 from bench.large.usage import cpu_s
-from tests.support.servers.cluster import ClusterOfProcesses, until
-from tests.support.servers.processes import EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess
+from tests.support.servers.launchers.cluster import ClusterOfProcesses, until
+from tests.support.servers.launchers.processes import EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess
 from twistedkv.app.data.directory import DATABASE_NAME
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.server.persistence.writebehind import DELAY_S

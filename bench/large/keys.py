@@ -16,7 +16,7 @@ from bench.large.dataset import DataSet, Row, in_transactions, range_of, value_o
 from bench.large.deployment import SQLITE
 from bench.large.history import measure_snapshot
 from tests.support.clients.v3 import to_json
-from tests.support.servers.cluster import until
+from tests.support.servers.launchers.cluster import until
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 

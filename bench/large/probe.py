@@ -25,7 +25,7 @@ from bench.large.client import TIMEOUT_S, Client
 from bench.large.usage import cpu_s, memory_bytes
 from tests.support.clients.v3 import KEEP_ALIVE
 from tests.support.load.loop import LoadError
-from tests.support.servers.processes import TLSFiles
+from tests.support.servers.launchers.processes import TLSFiles
 from twistedkv.pb import rpc_pb2 as pb
 
 LEASE_TTL_S = 2  # The shortest TTL that etcd grants with its default election timeout.

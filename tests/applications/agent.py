@@ -10,9 +10,9 @@ from socket import create_connection
 from typing import Final
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import TwistedkvProcess
-from tests.support.servers.relay import Relay
+from tests.support.servers.faults.relay import Relay
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 HOST: Final = "127.0.0.1"
 TOKEN: Final = "the-token-of-these-tests"

@@ -16,8 +16,8 @@ import psycopg
 
 from tests.applications.agent import HOST
 from tests.applications.programs import patroni_packages
-from tests.support.servers.postgresql import tools_directory, unprivileged
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.launchers.postgresql import tools_directory, unprivileged
+from tests.support.servers.launchers.processes import HANG_S, free_ports
 
 
 class PatroniCluster:

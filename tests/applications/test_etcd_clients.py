@@ -10,8 +10,8 @@ from tests.applications.patroni import PatroniCluster
 from tests.applications.programs import etcd_go_example
 from tests.support.manual.documentation import Block
 from tests.support.manual.etcdclientspage import EtcdClientsCase, example_under
-from tests.support.servers.cluster import until
-from tests.support.servers.postgresql import unprivileged
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import unprivileged
 
 
 class GoTests(EtcdClientsCase):

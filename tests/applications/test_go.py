@@ -7,7 +7,7 @@ import subprocess
 
 from tests.applications.agent import HOST, TOKEN, AgentCase
 from tests.applications.programs import go_program
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.launchers.processes import HANG_S, free_ports
 
 
 class GoTests(AgentCase):

@@ -6,9 +6,9 @@ import subprocess
 from itertools import accumulate
 
 from tests.applications.agent import HOST, AgentCase
-from tests.support.servers.cluster import until
-from tests.support.servers.consul import program
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.consul import program
+from tests.support.servers.launchers.processes import HANG_S, free_ports
 
 # It records its start and its end, and runs until it is stopped or the file "go" exists.
 _WORK = 'trap "echo -1 >>holders; exit" TERM; echo 1 >>holders; until [ -e go ]; do sleep 0.1; done; echo -1 >>holders'

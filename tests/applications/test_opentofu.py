@@ -8,8 +8,8 @@ import subprocess
 
 from tests.applications.agent import HOST, TOKEN, AgentCase
 from tests.applications.programs import opentofu
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, free_ports
 
 # An apply with a new text waits until the file "go" exists.
 _CONFIGURATION = """

@@ -7,9 +7,9 @@ from functools import partial
 
 from tests.applications.agent import HOST, AgentCase
 from tests.applications.patroni import PatroniCluster
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import free_ports
-from tests.support.servers.relay import Relay
+from tests.support.servers.faults.relay import Relay
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import free_ports
 
 
 class PatroniTests(AgentCase):

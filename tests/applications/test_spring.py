@@ -10,8 +10,8 @@ from http.client import HTTPConnection
 from tests.applications.agent import HOST, TOKEN, AgentCase
 from tests.applications.programs import spring_class_path
 from tests.support.programs import require
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, free_ports
 
 
 def call(port: int, path: str, sent: object = None, method: str = "POST") -> str:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.applications.agent import HOST, SERVICE_COMMAND, TOKEN, AgentCase
 from tests.applications.programs import consul_template
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import free_ports
 
 _TEMPLATE = """\
 key {{ key "config/shop/colour" }}

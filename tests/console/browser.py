@@ -14,8 +14,8 @@ from typing import Any, ClassVar, Final
 from playwright.sync_api import Browser, ConsoleMessage, Error, Locator, Page, expect, sync_playwright
 
 from tests.support.programs import require
-from tests.support.servers.console import ConsoleCase, start_console
-from tests.support.servers.processes import ServerProcess, TLSFiles, TwistedkvProcess
+from tests.support.servers.cases.console import ConsoleCase, start_console
+from tests.support.servers.launchers.processes import ServerProcess, TLSFiles, TwistedkvProcess
 from twistedkv.app.pki.files.directory import KeyPairFiles
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY

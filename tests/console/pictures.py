@@ -17,8 +17,8 @@ from playwright.sync_api import expect
 from tests.console.browser import NARROW, WIDE, BrowserCase
 from tests.support.clients.v2 import V2Connection, V2Request
 from tests.support.programs import require
-from tests.support.servers.console import PASSWORD
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.console import PASSWORD
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 

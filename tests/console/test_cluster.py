@@ -8,9 +8,9 @@ import re
 from playwright.sync_api import Route, expect
 
 from tests.console.browser import BrowserCase, line_count
-from tests.support.servers.cluster import until
-from tests.support.servers.console import PASSWORD
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.console import PASSWORD
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.keys import FROM_KEY
 from twistedkv.pb.rpc_pb2 import PutRequest

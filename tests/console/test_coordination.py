@@ -5,7 +5,7 @@ from __future__ import annotations
 from playwright.sync_api import expect
 
 from tests.console.browser import SharedServerCase
-from tests.support.servers.console import PASSWORD
+from tests.support.servers.cases.console import PASSWORD
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.keys import FROM_KEY

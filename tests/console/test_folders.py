@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 
 from tests.console.browser import NARROW, BrowserCase
 from tests.console.folders import MARKUP, FolderCase
-from tests.support.servers.console import PASSWORD
+from tests.support.servers.cases.console import PASSWORD
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 

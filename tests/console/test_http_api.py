@@ -11,10 +11,10 @@ from google.protobuf.message import Message
 from playwright.sync_api import Page
 
 from tests.console.browser import BrowserCase, browser
-from tests.support.servers.cluster import until
-from tests.support.servers.console import PASSWORD
-from tests.support.servers.httpapi import CREATE_ONLY, HTTPCase, when_available
-from tests.support.servers.processes import HANG_S, TLSFiles, TwistedkvProcess, free_ports
+from tests.support.servers.cases.console import PASSWORD
+from tests.support.servers.cases.httpapi import CREATE_ONLY, HTTPCase, when_available
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, TLSFiles, TwistedkvProcess, free_ports
 from twistedkv.pb import rpc_pb2 as pb
 
 LISTEN: Final = """url => {

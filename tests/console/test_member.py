@@ -5,8 +5,8 @@ from __future__ import annotations
 from playwright.sync_api import Page, expect
 
 from tests.console.browser import BrowserCase
-from tests.support.servers.console import CHEAP_PASSWORDS, PASSWORD, MemberConsoleCase
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.console import CHEAP_PASSWORDS, PASSWORD, MemberConsoleCase
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 

@@ -10,7 +10,7 @@ from typing import Final
 from playwright.sync_api import Locator, expect
 
 from tests.console.browser import NARROW, BrowserCase, SharedServerCase, browser
-from tests.support.servers.console import PASSWORD
+from tests.support.servers.cases.console import PASSWORD
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import CheckResult, HealthReport, maintenance_key, report_key
 from twistedkv.pb import rpc_pb2 as pb

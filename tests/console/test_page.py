@@ -7,7 +7,7 @@ from signal import SIGINT
 from playwright.sync_api import expect
 
 from tests.console.browser import SharedServerCase
-from tests.support.servers.processes import free_ports
+from tests.support.servers.launchers.processes import free_ports
 
 LEAVE = """async () => {
     const { follow } = await import("./server/api.js");

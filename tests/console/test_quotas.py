@@ -7,8 +7,8 @@ from playwright.sync_api import Locator, expect
 from tests.console.browser import NARROW, BrowserCase
 from tests.console.folders import MARKUP
 from tests.support.clients.quotas import set_quota
-from tests.support.servers.console import PASSWORD
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.console import PASSWORD
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 

@@ -7,7 +7,7 @@ from typing import Final
 from playwright.sync_api import expect
 
 from tests.console.browser import NARROW, BrowserCase, SharedServerCase
-from tests.support.servers.console import PASSWORD, MemberConsoleCase
+from tests.support.servers.cases.console import PASSWORD, MemberConsoleCase
 from twistedkv.pb import rpc_pb2 as pb
 
 MARKUP: Final = "<img src=x onerror=alert(1)>"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from playwright.sync_api import Locator, Page, expect
 
 from tests.console.browser import BrowserCase
-from tests.support.servers.command import CommandProcess
-from tests.support.servers.console import PASSWORD
+from tests.support.servers.cases.console import PASSWORD
+from tests.support.servers.launchers.command import CommandProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission, UserAddOptions
 from twistedkv.pb.keys import FROM_KEY

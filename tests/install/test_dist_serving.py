@@ -11,8 +11,8 @@ from tests import ROOT
 from tests.support.install.dist import COMPILED_WHEEL, PLAIN_WHEEL, SOURCE_ARCHIVE, built
 from tests.support.install.installing import InstallCase, interpreters
 from tests.support.programs import require
-from tests.support.servers.command import CommandProcess
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.command import CommandProcess
+from tests.support.servers.launchers.processes import HANG_S
 
 _OPTIONS = ("--data-dir=@D", "--listen-client-urls=https://127.0.0.1:@C", "--listen-peer-urls=https://127.0.0.1:@P")
 

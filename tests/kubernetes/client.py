@@ -13,7 +13,7 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 from tests.kubernetes.processes import ApiServerProcess
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.processes import HANG_S
 
 Object = dict[str, Any]
 """An object, list or event of Kubernetes, as in its JSON."""

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.kubernetes.programs import program
-from tests.support.servers.cluster import ClusterOfProcesses
-from tests.support.servers.processes import ServerProcess, TLSFiles
+from tests.support.servers.launchers.cluster import ClusterOfProcesses
+from tests.support.servers.launchers.processes import ServerProcess, TLSFiles
 
 _FAST_CLIENT = ("--kube-api-qps=1000", "--kube-api-burst=1000")  # 20 requests a second by default
 

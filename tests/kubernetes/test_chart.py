@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests.kubernetes.client import KubernetesClient
 from tests.kubernetes.processes import ApiServerProcess, kubeconfig
-from tests.support.servers.case import ServerCase
-from tests.support.servers.chart import CHART, IMAGE, SHAPES, helm, render
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.chart import CHART, IMAGE, SHAPES, helm, render
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 _OPERATORS = (
     ("cert-manager.io", "Certificate"),

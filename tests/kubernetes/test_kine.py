@@ -11,11 +11,11 @@ from tests import ROOT
 from tests.kubernetes.client import KubernetesClient, Object
 from tests.kubernetes.processes import ApiServerProcess
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers import mysql
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.postgresql import Server
-from tests.support.servers.processes import HANG_S, TLSFiles, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers import mysql
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import Server
+from tests.support.servers.launchers.processes import HANG_S, TLSFiles, TwistedkvProcess
 from tests.support.storage.kine import mysql_endpoint
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import RangeRequest, RangeResponse

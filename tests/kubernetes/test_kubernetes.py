@@ -20,10 +20,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.kubernetes.client import ApiError, KubernetesClient, Object
 from tests.kubernetes.processes import ControlPlane
-from tests.support.servers import mysql
-from tests.support.servers.cluster import ClusterOfProcesses, Make, until
-from tests.support.servers.postgresql import Server, connect
-from tests.support.servers.processes import HANG_S, Etcd37Process, TwistedkvProcess
+from tests.support.servers.launchers import mysql
+from tests.support.servers.launchers.cluster import ClusterOfProcesses, Make, until
+from tests.support.servers.launchers.postgresql import Server, connect
+from tests.support.servers.launchers.processes import HANG_S, Etcd37Process, TwistedkvProcess
 
 OBJECTS = 1000
 THREADS = 16

@@ -11,11 +11,11 @@ from pathlib import Path
 from tests import ROOT
 from tests.kubernetes.programs import program
 from tests.support.manual.documentation import blocks
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.localcluster import six_ports
-from tests.support.servers.postgresql import Server
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.cases.localcluster import six_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import Server
+from tests.support.servers.launchers.processes import HANG_S, free_ports
 
 _PAGE = (ROOT / "docs" / "kubernetes.md").read_text()
 _MEMBER, _LOGIN, _API_SERVER, _KUBECTL = (

@@ -16,9 +16,9 @@ from tests.kubernetes.processes import ApiServerProcess
 from tests.support.clients.quotas import list_quotas, set_quota, use_of
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.security.pki import issue_user_certificate
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import start_together, until
-from tests.support.servers.processes import TLSFiles, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import start_together, until
+from tests.support.servers.launchers.processes import TLSFiles, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission, UserAddOptions
 from twistedkv.pb.keys import prefix_range

@@ -11,8 +11,8 @@ from typing import Any
 import pymysql
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.cluster import until
-from tests.support.servers.mysql import Server, new_database, run
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.mysql import Server, new_database, run
 from twistedkv.storage.mysql.dialect import STATE_LOCK
 from twistedkv.storage.mysql.log import WAL_LOCK, MySQLWithLog
 from twistedkv.storage.mysql.url import parse

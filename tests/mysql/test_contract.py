@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.mysql import OnMySQL
+from tests.support.servers.launchers.mysql import OnMySQL
 from tests.support.storage.copying import CopyCases
 from tests.support.storage.costs import PartCases
 from tests.support.storage.previous import PreviousRowsCase

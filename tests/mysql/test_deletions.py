@@ -2,7 +2,7 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.mysql import OnMySQL
+from tests.support.servers.launchers.mysql import OnMySQL
 from tests.support.storage.deletions import DeletionCases
 
 

@@ -9,8 +9,8 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.security.certificates import authority, signed_pair
-from tests.support.servers.mysql import UNSAFE, OnMySQL, Server, new_database, run
-from tests.support.servers.postgresql import refusing_port
+from tests.support.servers.launchers.mysql import UNSAFE, OnMySQL, Server, new_database, run
+from tests.support.servers.launchers.postgresql import refusing_port
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError, Batch, DatabaseUnavailableError, pack
 from twistedkv.storage.contract import EVERYTHING, put

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.mysql.logcase import ScratchDatabase
 from tests.support.security.encryption import NEW
-from tests.support.servers.encryption import EncryptionCase
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.encryption import EncryptionCase
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 
 class EncryptionTests(EncryptionCase):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mysql.logcase import ScratchDatabase
 from tests.support.members.repair import RepairCase
-from tests.support.servers.mysql import OnMySQL
+from tests.support.servers.launchers.mysql import OnMySQL
 from tests.support.storage.inconsistent import ServerInconsistentTablesCases
 from twistedkv.storage.sql.backend import SQLBackend
 

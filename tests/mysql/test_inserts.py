@@ -9,7 +9,7 @@ from pymysql.constants import COMMAND
 from sqlalchemy.exc import DBAPIError
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.mysql import UNSAFE, OnMySQL, Server, new_database, run
+from tests.support.servers.launchers.mysql import UNSAFE, OnMySQL, Server, new_database, run
 from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, DatabaseUnavailableError, RevisionRow, pack
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.mysql.inserts import ROWS_PER_STATEMENT

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.mysql.logcase import OnServer
-from tests.support.servers.keyreplica import KeyReplicaMixin
+from tests.support.servers.cases.keyreplica import KeyReplicaMixin
 
 
 class KeyReplicaTests(KeyReplicaMixin, OnServer):

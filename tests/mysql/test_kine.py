@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.mysql import OnMySQL
+from tests.support.servers.launchers.mysql import OnMySQL
 from tests.support.storage.kine import KineImportOnServer, mysql_endpoint
 
 

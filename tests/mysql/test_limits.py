@@ -8,8 +8,8 @@ from contextlib import closing
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.mysql.logcase import ScratchDatabase
-from tests.support.servers.cluster import until
-from tests.support.servers.mysql import MYSQLD, OnMySQL, connect
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.mysql import MYSQLD, OnMySQL, connect
 from twistedkv.raft.messages import Entry, HardState
 from twistedkv.storage.backend import BackendError, Batch, Bucket
 from twistedkv.storage.contract import put

@@ -8,10 +8,10 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.mysql.logcase import ScratchDatabase
-from tests.support.servers.cluster import until
-from tests.support.servers.liveness import WAIT_S, LivenessMixin, impatient
-from tests.support.servers.mysql import server_url
-from tests.support.servers.relay import Relay
+from tests.support.servers.cases.liveness import WAIT_S, LivenessMixin, impatient
+from tests.support.servers.faults.relay import Relay
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.mysql import server_url
 from twistedkv.storage.mysql.log import MySQLWithLog
 from twistedkv.storage.mysql.url import parse
 from twistedkv.storage.sql.remote.liveness import SessionStatus

@@ -7,10 +7,10 @@ from random import Random
 from tests.support.clientside.clirunner import CliRunner
 from tests.support.clientside.storagecommands import StorageCase
 from tests.support.load.crash import FAST_ELECTION, CrashTest
-from tests.support.servers.case import ServerCase
-from tests.support.servers.laptop import LaptopCase
-from tests.support.servers.mysql import new_database
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.cases.laptop import LaptopCase
+from tests.support.servers.launchers.mysql import new_database
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from tests.support.storage.etcdfiles import buckets, saved
 from twistedkv.cli.main import main
 

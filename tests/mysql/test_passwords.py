@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.mysql.logcase import ScratchDatabase
-from tests.support.servers.passwords import PasswordCommandMixin
+from tests.support.servers.cases.passwords import PasswordCommandMixin
 
 
 class PasswordCommandTests(PasswordCommandMixin, SynchronousTestCase):

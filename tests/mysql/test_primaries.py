@@ -7,9 +7,9 @@ from contextlib import closing
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.mysql.logcase import DURABLE
-from tests.support.servers.cluster import until
-from tests.support.servers.mysql import MYSQLD, UNSAFE, Server, new_database, run
-from tests.support.servers.postgresql import refusing_port
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.mysql import MYSQLD, UNSAFE, Server, new_database, run
+from tests.support.servers.launchers.postgresql import refusing_port
 from tests.support.storage import primaries
 from twistedkv.storage.backend import Batch
 from twistedkv.storage.contract import put

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.servers.mysql import new_database
+from tests.support.servers.launchers.mysql import new_database
 from tests.support.storage.quotas import StoredQuotaCase
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from tests.mysql.logcase import DURABLE, ScratchDatabase
-from tests.support.servers.case import ServerCase
-from tests.support.servers.clustercase import QUICK
-from tests.support.servers.mysql import MYSQLD, Server, run
-from tests.support.servers.processes import TwistedkvProcess
-from tests.support.servers.repair import SHORT_LOG, RepairCases
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.cases.clustercase import QUICK
+from tests.support.servers.cases.repair import SHORT_LOG, RepairCases
+from tests.support.servers.launchers.mysql import MYSQLD, Server, run
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 
 class RepairTests(RepairCases, ServerCase):

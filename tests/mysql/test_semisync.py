@@ -15,8 +15,8 @@ from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests.mysql.logcase import ScratchDatabase
 from tests.support.security.pki import ensure_certificates, real_now
-from tests.support.servers.cluster import until
-from tests.support.servers.mysql import MYSQLD, WAIT_S, Server, run
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.mysql import MYSQLD, WAIT_S, Server, run
 from tests.support.storage.walcase import entries
 from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.storage.backend import BackendError

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.support.manual.documentation import DocumentationCase, blocks
-from tests.support.servers.cluster import until
-from tests.support.servers.mysql import Server, run
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.mysql import Server, run
 from twistedkv.cli.manual.pages import find_sections
 
 

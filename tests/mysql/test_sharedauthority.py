@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.mysql.logcase import OnServer
-from tests.support.servers.sharedauthority import SharedAuthorityMixin
+from tests.support.servers.cases.sharedauthority import SharedAuthorityMixin
 
 
 class SharedAuthorityTests(SharedAuthorityMixin, OnServer):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.case import ServerCase
-from tests.support.servers.mysql import OnMySQL, connect, new_database
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.mysql import OnMySQL, connect, new_database
 from tests.support.storage.space import CountedSpace, FullDatabase
 
 

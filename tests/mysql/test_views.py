@@ -8,7 +8,7 @@ from contextlib import closing
 from sqlalchemy import Connection, Engine, event
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.mysql import OnMySQL, run, server_url
+from tests.support.servers.launchers.mysql import OnMySQL, run, server_url
 from tests.support.storage.checksums import ChecksumCases
 from tests.support.storage.databases import Rows
 from tests.support.storage.sqlpage import PageCases

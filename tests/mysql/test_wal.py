@@ -6,7 +6,7 @@ from contextlib import closing
 
 from tests.mysql.logcase import OnServer
 from tests.support.members.replayed import fill
-from tests.support.servers import waltable
+from tests.support.servers.cases import waltable
 from tests.support.storage.walcase import entries
 from twistedkv.server.integrity.check import check_database
 from twistedkv.server.integrity.faults import FaultCollector

@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.postgresql import Server, connect, new_schema
+from tests.support.servers.launchers.postgresql import Server, connect, new_schema
 from twistedkv.storage.postgresql.locks import LOCKS, WAL_LOCK, keys_of
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 

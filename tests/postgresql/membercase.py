@@ -7,10 +7,10 @@ import shutil
 
 from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.postgresql import Server
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import Server
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.servers.postgresql import connect, new_schema
+from tests.support.servers.launchers.postgresql import connect, new_schema
 from tests.support.storage.databases import OnDatabase, Rows
 from twistedkv.storage.postgresql.dialect import PostgreSQL
 from twistedkv.storage.sql.backend import SQLBackend

@@ -9,7 +9,7 @@ from sqlalchemy import Connection
 from sqlalchemy.dialects.postgresql import dialect
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.postgresql import Server, connect, new_schema
+from tests.support.servers.launchers.postgresql import Server, connect, new_schema
 from twistedkv.storage.backend import BackendError, Batch, Bucket, RevisionRow
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put, tombstone
 from twistedkv.storage.postgresql import dialect as postgresql

@@ -5,9 +5,9 @@ from __future__ import annotations
 import base64
 import os
 
-from tests.support.servers.chart import PAIR, ChartCase
-from tests.support.servers.cluster import until
-from tests.support.servers.postgresql import Server
+from tests.support.servers.launchers.chart import PAIR, ChartCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import Server
 
 
 class PairTests(ChartCase):

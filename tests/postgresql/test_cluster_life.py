@@ -14,11 +14,11 @@ from typing import Any
 from unittest import SkipTest
 
 from tests import ROOT
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.network import Machine, can_create_namespaces, run_in_new_network
-from tests.support.servers.postgresql import Server
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.faults.network import Machine, can_create_namespaces, run_in_new_network
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import Server
+from tests.support.servers.launchers.processes import HANG_S
 
 READY = "ready to serve client requests"
 

@@ -9,7 +9,7 @@ from errno import ENOSPC
 from tests.support.clientside.clirunner import CliRunner, Result
 from tests.support.clientside.storagecommands import StorageCase
 from tests.support.security.pki import ensure_certificates, real_now
-from tests.support.servers.postgresql import new_schema
+from tests.support.servers.launchers.postgresql import new_schema
 from tests.support.storage.etcdfiles import buckets, saved
 from tests.support.storage.walcase import log_for
 from twistedkv.app.data.urls import recorded_storage

@@ -9,7 +9,7 @@ from sqlalchemy import NullPool, create_engine
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.security.pki import ensure_certificates, real_now
-from tests.support.servers.postgresql import UNSAFE, Server, connect
+from tests.support.servers.launchers.postgresql import UNSAFE, Server, connect
 from tests.support.storage.migrations import create_version_1
 from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.storage.backend import Batch

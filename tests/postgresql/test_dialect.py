@@ -10,7 +10,7 @@ from sqlalchemy.exc import DBAPIError
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.postgresql.schemacase import OnPostgreSQL
-from tests.support.servers.postgresql import connect
+from tests.support.servers.launchers.postgresql import connect
 from tests.support.storage.copying import CopyCases
 from tests.support.storage.costs import CostCases
 from tests.support.storage.databases import WithBackend, start_python

@@ -6,11 +6,11 @@ from pathlib import Path
 
 from tests.postgresql.membercase import DisklessProcess, LogInStorageCase
 from tests.support.security.encryption import NEW, OLD, beginning
-from tests.support.servers.cluster import until
-from tests.support.servers.encryption import SECRETS, EncryptionCase
-from tests.support.servers.owncertificates import OwnCertificatesProcess
-from tests.support.servers.postgresql import connect
-from tests.support.servers.standby import standby_options
+from tests.support.servers.cases.encryption import SECRETS, EncryptionCase
+from tests.support.servers.cases.owncertificates import OwnCertificatesProcess
+from tests.support.servers.cases.standby import standby_options
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import connect
 
 
 class EncryptionTests(EncryptionCase, LogInStorageCase):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests.support.clients.curl import WANTS_EVENTS
 from tests.support.load.standbycase import StandbyCase
-from tests.support.servers.httpapi import CREATE_ONLY, HTTPCase, if_match, when_available
-from tests.support.servers.portoptions import PortOptionsCase
-from tests.support.servers.standby import StandbyProcess
+from tests.support.servers.cases.httpapi import CREATE_ONLY, HTTPCase, if_match, when_available
+from tests.support.servers.cases.portoptions import PortOptionsCase
+from tests.support.servers.cases.standby import StandbyProcess
 
 
 class TakeoverTests(StandbyCase, HTTPCase):

@@ -7,7 +7,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.postgresql.schemacase import OnPostgreSQL
-from tests.support.servers.postgresql import Server, connect, new_schema
+from tests.support.servers.launchers.postgresql import Server, connect, new_schema
 from tests.support.storage.checksums import ChecksumCases
 from tests.support.storage.walcase import log_for
 from tests.unit.server.integrity.damage import FaultCase, SQLDamage

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.postgresql.logcase import OnServer
-from tests.support.servers.keyreplica import KeyReplicaMixin
-from tests.support.servers.postgresql import connect, new_schema
+from tests.support.servers.cases.keyreplica import KeyReplicaMixin
+from tests.support.servers.launchers.postgresql import connect, new_schema
 from twistedkv.state.apply import META_INSTALLED
 from twistedkv.storage.backend import Batch, Bucket
 from twistedkv.storage.mvcc.store import META_REVISION

@@ -14,8 +14,8 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.security.pki import ensure_certificates, real_now
-from tests.support.servers.cluster import until
-from tests.support.servers.postgresql import WAIT_S, Server, connect, server_url
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import WAIT_S, Server, connect, server_url
 from tests.support.storage.walcase import entries
 from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.storage.backend import BackendError

@@ -11,10 +11,10 @@ from uuid import uuid4
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.cluster import until
-from tests.support.servers.liveness import WAIT_S, LivenessMixin, succeeds
-from tests.support.servers.postgresql import Server, connect
-from tests.support.servers.relay import Relay
+from tests.support.servers.cases.liveness import WAIT_S, LivenessMixin, succeeds
+from tests.support.servers.faults.relay import Relay
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import Server, connect
 from twistedkv.storage.backend import Batch, DatabaseUnavailableError
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.postgresql import libpq

@@ -7,7 +7,7 @@ import time
 import psycopg
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.postgresql import WAIT_S, connect, new_schema
+from tests.support.servers.launchers.postgresql import WAIT_S, connect, new_schema
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, WAL_LOCK, keys_of
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog

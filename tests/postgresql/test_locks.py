@@ -9,7 +9,7 @@ import psycopg
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.postgresql.logcase import ScratchDatabase
-from tests.support.servers.postgresql import connect
+from tests.support.servers.launchers.postgresql import connect
 from twistedkv.storage.backend import BackendError, DatabaseInUseError
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, WAL_LOCK
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog

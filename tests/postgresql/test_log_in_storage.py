@@ -9,9 +9,9 @@ from tests.postgresql.membercase import DisklessProcess, LogInStorageCase
 from tests.support.clients.v3 import GatewayClient
 from tests.support.load.crash import CrashTest
 from tests.support.security.encryption import OLD, write_keys
-from tests.support.servers.cluster import until
-from tests.support.servers.postgresql import connect
-from tests.support.servers.processes import HANG_S, TwistedkvProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import connect
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.storage.postgresql.dialect import LOCK_WAIT_S
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, WAL_LOCK, keys_of

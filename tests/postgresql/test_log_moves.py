@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.postgresql.membercase import DisklessProcess, LogInStorageCase
-from tests.support.servers.postgresql import connect
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.launchers.postgresql import connect
+from tests.support.servers.launchers.processes import ServerProcess
 from tests.support.storage.databases import run_python
 
 # Copies a database, and is killed when all data is in the copy, but not yet the log.

@@ -1,8 +1,8 @@
-"""The plugin with a log in ``examples/plugins``. ``tests/long/test_log_plugin.py`` has more drivers and faults."""
+"""The plugin with a log in ``examples/plugins``. ``tests/long/databases/test_log_plugin.py`` has more cases."""
 
 from __future__ import annotations
 
-from tests.support.servers.logplugin import LogPluginCase, LogPluginMixin
+from tests.support.servers.cases.logplugin import LogPluginCase, LogPluginMixin
 
 
 class Psycopg2Tests(LogPluginMixin, LogPluginCase):

@@ -8,9 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 from click.testing import CliRunner
 
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.cluster import until
-from tests.support.servers.lifecycle import LifecycleCase, OneMemberCase, rows_of
-from tests.support.servers.postgresql import Server, connect, new_schema
+from tests.support.servers.cases.lifecycle import LifecycleCase, OneMemberCase, rows_of
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import Server, connect, new_schema
 from twistedkv.cli.main import main
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import shutil
 
-from tests.long.managedcase import ManagedCase, Member, certificates_in
-from tests.support.servers.cluster import until
-from tests.support.servers.postgresql import Server
-from tests.support.servers.processes import TLSFiles
-from tests.support.servers.standby import StandbyProcess, standby_options
+from tests.long.certificates.managedcase import ManagedCase, Member, certificates_in
+from tests.support.servers.cases.standby import StandbyProcess, standby_options
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import Server
+from tests.support.servers.launchers.processes import TLSFiles
 
 
 class _Process(Member, StandbyProcess):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.passwords import PasswordCommandMixin
-from tests.support.servers.postgresql import Server, connect
+from tests.support.servers.cases.passwords import PasswordCommandMixin
+from tests.support.servers.launchers.postgresql import Server, connect
 
 
 class PasswordCommandTests(PasswordCommandMixin, SynchronousTestCase):

@@ -7,16 +7,16 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.manual.pluginpage import source_of
-from tests.support.servers.cluster import until
-from tests.support.servers.plugins import PluginCase, tinypg_url
-from tests.support.servers.postgresql import Server, connect
+from tests.support.servers.cases.plugins import PluginCase, tinypg_url
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import Server, connect
 from twistedkv.storage.backend import BackendError, Batch, DatabaseInUseError, DatabaseUnavailableError
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put
 from twistedkv.storage.sql.backend import SQLBackend
 
 
 class InstalledTests(PluginCase):
-    """``tests/long/test_plugins.py`` does this with pg8000, too."""
+    """``tests/long/databases/test_plugins.py`` does this with pg8000, too."""
 
     def test_psycopg2(self) -> None:
         """The plugin passes the contract, and a member on it survives a kill."""

@@ -12,8 +12,8 @@ from sqlalchemy import URL
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.programs import require
-from tests.support.servers.postgresql import WAIT_S, Server, connect, unprivileged
-from tests.support.servers.processes import free_ports
+from tests.support.servers.launchers.postgresql import WAIT_S, Server, connect, unprivileged
+from tests.support.servers.launchers.processes import free_ports
 from twistedkv.storage.backend import BackendError, Batch
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.postgresql import libpq

@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import closing
 from typing import Any
 
-from tests.support.servers.cluster import until
-from tests.support.servers.postgresql import Server, connect
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import Server, connect
 from tests.support.storage import primaries
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError

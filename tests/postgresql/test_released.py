@@ -6,7 +6,7 @@ import subprocess
 
 from tests.support.programs import require
 from tests.support.released.case import ReleasedCase
-from tests.support.servers.postgresql import Server
+from tests.support.servers.launchers.postgresql import Server
 
 
 class ReleasedTests(ReleasedCase):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from tests.postgresql.membercase import LogInStorageCase
-from tests.support.servers.postgresql import connect
-from tests.support.servers.repair import RepairCases
+from tests.support.servers.cases.repair import RepairCases
+from tests.support.servers.launchers.postgresql import connect
 
 
 class RepairTests(RepairCases, LogInStorageCase):

@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from tests.support.servers.cluster import until
-from tests.support.servers.hosts import TKV, HostsCase
-from tests.support.servers.postgresql import Server, connect
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.hosts import TKV, HostsCase
+from tests.support.servers.launchers.postgresql import Server, connect
 
 
 class SetupTests(HostsCase):

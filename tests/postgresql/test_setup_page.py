@@ -7,8 +7,8 @@ from contextlib import closing
 from urllib.parse import urlencode
 
 from tests.support.manual.documentation import DocumentationCase, blocks
-from tests.support.servers.cluster import until
-from tests.support.servers.postgresql import Server, connect
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import Server, connect
 from twistedkv.cli.manual.pages import find_sections
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from sqlalchemy import URL
 
 from tests.postgresql.logcase import OnServer
-from tests.support.servers.sharedauthority import SharedAuthorityMixin
+from tests.support.servers.cases.sharedauthority import SharedAuthorityMixin
 from twistedkv.storage.backend import BackendError
 
 

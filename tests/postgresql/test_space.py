@@ -5,8 +5,8 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.postgresql.schemacase import OnPostgreSQL
-from tests.support.servers.case import ServerCase
-from tests.support.servers.postgresql import connect
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.postgresql import connect
 from tests.support.storage.space import CountedSpace, FullDatabase
 
 

@@ -10,11 +10,11 @@ from tests.support.clients.etcdctl import environment_for
 from tests.support.clients.library import client_of
 from tests.support.load.standbycase import RestartMixin, StandbyCase, SuspendedProcessMixin, TakeoverMixin
 from tests.support.programs import require
-from tests.support.servers.case import ServerCase
-from tests.support.servers.owncertificates import OwnCertificatesProcess
-from tests.support.servers.postgresql import Server
-from tests.support.servers.processes import HANG_S
-from tests.support.servers.standby import standby_options
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.cases.owncertificates import OwnCertificatesProcess
+from tests.support.servers.cases.standby import standby_options
+from tests.support.servers.launchers.postgresql import Server
+from tests.support.servers.launchers.processes import HANG_S
 from twistedkv.client import Client, Key
 from twistedkv.errors import Code, KVError, NotServingError
 from twistedkv.pb import rpc_pb2 as pb

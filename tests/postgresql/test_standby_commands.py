@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.cluster import until
-from tests.support.servers.postgresql import connect
-from tests.support.servers.standby import StandbyPair
+from tests.support.servers.cases.standby import StandbyPair
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import connect
 
 
 class StandbyCommandTests(CommandCase):

@@ -9,7 +9,7 @@ from typing import Any
 from sqlalchemy import Connection
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.postgresql import UNSAFE, Server, connect
+from tests.support.servers.launchers.postgresql import UNSAFE, Server, connect
 from twistedkv.storage.backend import Batch, Bucket, RevisionTime, pack
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put
 from twistedkv.storage.postgresql.dialect import PostgreSQL

@@ -6,9 +6,9 @@ import json
 
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.clients.v3 import GatewayClient
-from tests.support.servers.cluster import until
-from tests.support.servers.postgresql import Server, connect
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import Server, connect
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 
 class StuckMemberTests(CommandCase):

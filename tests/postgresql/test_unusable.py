@@ -11,8 +11,8 @@ from sqlalchemy import URL
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.servers.postgresql import Server, connect, refusing_port
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.launchers.postgresql import Server, connect, refusing_port
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.storage.backend import BackendError, Batch, DatabaseUnavailableError
 from twistedkv.storage.contract import put
 from twistedkv.storage.postgresql.dialect import PostgreSQL

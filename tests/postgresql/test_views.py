@@ -8,7 +8,7 @@ from psycopg.errors import InsufficientPrivilege
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.postgresql.schemacase import OnPostgreSQL
-from tests.support.servers.postgresql import connect, server_url
+from tests.support.servers.launchers.postgresql import connect, server_url
 from tests.support.storage.sqlpage import PAGE, PageCases
 from tests.support.storage.views import ViewCases
 from twistedkv.storage.backend import Batch

@@ -5,8 +5,8 @@ from __future__ import annotations
 from sqlalchemy import text
 
 from tests.postgresql.logcase import OnServer
-from tests.support.servers import waltable
-from tests.support.servers.postgresql import refusing_port
+from tests.support.servers.cases import waltable
+from tests.support.servers.launchers.postgresql import refusing_port
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.contract.log import LogContract
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.postgresql import new_schema
+from tests.support.servers.launchers.postgresql import new_schema
 from tests.support.storage.walcase import entries
 from twistedkv.app.data.urls import open_backend
 from twistedkv.app.data.wal import (

@@ -1,7 +1,7 @@
 """Runs simulations of clusters with random faults, and checks their guarantees.
 
 A failure shows the seed and the last events; ``python -m tests.simulation SEED`` repeats it.
-:mod:`tests.long.test_simulation` runs more seeds, and tests that the simulation detects faulty members.
+:mod:`tests.long.cluster.test_simulation` runs more seeds, and tests that the simulation detects faulty members.
 """
 
 from __future__ import annotations

@@ -8,9 +8,9 @@ from typing import Any
 from google.protobuf.message import Message
 
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 _UNAVAILABLE = 14

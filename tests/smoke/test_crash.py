@@ -5,8 +5,8 @@ from __future__ import annotations
 from random import Random
 
 from tests.support.load.crash import FAST_ELECTION, CrashTest
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 
 class CrashTests(ServerCase):

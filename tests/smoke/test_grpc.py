@@ -7,8 +7,8 @@ from queue import SimpleQueue
 import grpc
 
 from tests.support.clients.v3 import WATCH
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S, TLSFiles, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import HANG_S, TLSFiles, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 

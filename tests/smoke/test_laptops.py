@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.servers.laptop import CLIENT_PROGRAM, LaptopCase
+from tests.support.servers.cases.laptop import CLIENT_PROGRAM, LaptopCase
 
 
 class LaptopTests(LaptopCase):

@@ -9,5 +9,5 @@ is a list of parts from its source to the socket, and is never joined.
 Invariants:
 - No turn's work grows with the size of a request: ``tests/unit/api/services/test_large.py``.
 - Clients get equal shares, however many requests and connections they have: ``tests/unit/scheduling/test_fairness.py``.
-- Setting the wall clock delays nothing and ends no lease early: ``tests/long/test_clock_steps.py``.
+- Setting the wall clock delays nothing and ends no lease early: ``tests/long/cluster/test_clock_steps.py``.
 """

@@ -6,5 +6,5 @@ Invariants:
 - A corrupt WAL, a failed sync, or a WAL and a database of two histories stop the member; only a torn last record is
   truncated: ``tests/unit/storage/wal/test_files.py``, ``tests/system/process/test_histories.py``.
 - With encryption, no file or table has a value in plain text: ``tests/simulation/checks/secrecy.py``.
-- A change of the encryption key survives power cuts: ``tests/long/test_key_change.py``.
+- A change of the encryption key survives power cuts: ``tests/long/process/test_key_change.py``.
 """

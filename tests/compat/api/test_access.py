@@ -9,8 +9,8 @@ import grpc
 from google.protobuf.message import Message
 
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import Etcd37Process, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import Etcd37Process, TwistedkvProcess
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission

@@ -15,8 +15,14 @@ from pathlib import Path
 from tests import ROOT
 from tests.support.install.cache import build_once, cached
 from tests.support.programs import require
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S, Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import (
+    HANG_S,
+    Etcd37Process,
+    EtcdProcess,
+    ServerProcess,
+    TwistedkvProcess,
+)
 
 _GUESTS = ROOT / "tests/support/clients/guests"
 _PROTOC_PYTHON = ROOT / ".venv" / "protoc" / "bin" / "python"

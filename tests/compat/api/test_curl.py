@@ -11,8 +11,8 @@ from typing import Final
 
 from tests.support.comparison.differential import COMPARED, masked_json
 from tests.support.programs import require
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess
 
 _PUT: Final = ("kv/put", '{"key": "Zm9v", "value": "YmFy"}')
 _KEYS: Final = (

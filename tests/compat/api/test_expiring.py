@@ -6,9 +6,9 @@ import asyncio
 
 from tests.support.clients.library import client_of
 from tests.support.clients.users import PASSWORD, enable_users
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
-from tests.support.servers.production import AUTHENTICATION
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.production import AUTHENTICATION
 from twistedkv.client import Client, KVError
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb

@@ -5,8 +5,8 @@ from __future__ import annotations
 from random import Random
 
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import Etcd37Process, EtcdProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import Etcd37Process, EtcdProcess
 from tests.support.storage.hashes import hash_kv
 from tests.support.storage.requests import Requests
 from tests.unit.storage.world import World, outcome, passes_check

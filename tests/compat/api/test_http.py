@@ -14,8 +14,8 @@ from tests.support.comparison.allowed import Comparison, Kind, differing
 from tests.support.comparison.differential import COMPARED, http_parts
 from tests.support.etcd import REFERENCE, V3_7
 from tests.support.protocols.httpfakes import Wire, parse, request
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess, TwistedkvProcess
 from twistedkv.api.http.site import AccessRules
 
 EMPTY_KEY = b'{"value":"YQ=="}'

@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 from tests.support.comparison.allowed import Comparison, Kind
 from tests.support.comparison.differential import COMPARED
 from tests.support.etcd import REFERENCE
-from tests.support.servers.case import ServerCase
+from tests.support.servers.cases.case import ServerCase
 from twistedkv.api.http.jsonpb import from_json, to_json
 from twistedkv.errors import Code
 from twistedkv.gocompat.jsonparse import JSONError

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 from hpack import Encoder
 
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import HANG_S, EtcdProcess, ServerProcess, TwistedkvProcess
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import HEAD, HEAD_BYTES
 

@@ -6,10 +6,16 @@ import asyncio
 
 from tests.support.clients.library import client_of
 from tests.support.clients.users import PASSWORD, enable_users
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import ClusterOfProcesses
-from tests.support.servers.processes import HANG_S, Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
-from tests.support.servers.production import AUTHENTICATION
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import ClusterOfProcesses
+from tests.support.servers.launchers.processes import (
+    HANG_S,
+    Etcd37Process,
+    EtcdProcess,
+    ServerProcess,
+    TwistedkvProcess,
+)
+from tests.support.servers.launchers.production import AUTHENTICATION
 from twistedkv.client import Change, Client, Key
 from twistedkv.client.kv.changes import Changes
 from twistedkv.errors import Code, KVError

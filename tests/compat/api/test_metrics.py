@@ -8,10 +8,10 @@ import urllib.request
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
-from tests.support.servers.production import AUDIT_LOG, BACKUPS, ENCRYPTION, QUOTAS
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.production import AUDIT_LOG, BACKUPS, ENCRYPTION, QUOTAS
 
 NOT_IN_3_5 = {  # Metrics of a single member that etcd 3.5 lacks, each with the first release of etcd that has it.
     "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds": "3.7",

@@ -8,8 +8,8 @@ from google.protobuf.message import Message
 
 from tests.support.clients.streams import GrpcStream
 from tests.support.clients.v3 import RANGE_STREAM, GrpcioClient
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S, Etcd37Process, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import HANG_S, Etcd37Process, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 MAX_REQUEST_BYTES = 20_000  # The limit is small, so that a few keys give parts of varying length.

@@ -1,9 +1,9 @@
-"""Compares watches, leases, locks and elections with etcd's; :mod:`tests.long.test_sequences` compares more of them."""
+"""Compares watches, leases, locks and elections with etcd's; :mod:`tests.long.compat.test_sequences` has more."""
 
 from __future__ import annotations
 
 from tests.support.comparison.sequencecase import SequenceCase
-from tests.support.servers.processes import EtcdProcess
+from tests.support.servers.launchers.processes import EtcdProcess
 
 
 class SequenceTests(SequenceCase):

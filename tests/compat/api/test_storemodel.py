@@ -6,8 +6,8 @@ from random import Random
 
 from tests.support.load.crash import FAST_ELECTION
 from tests.support.load.model import StoreModel
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import EtcdProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import EtcdProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 

@@ -1,10 +1,10 @@
-"""Users, roles and permissions, compared with etcd; :mod:`tests.long.test_users` has the other releases."""
+"""Users, roles and permissions, compared with etcd; :mod:`tests.long.compat.test_users` has the other releases."""
 
 from __future__ import annotations
 
 from tests.support.comparison.permissions import equal
 from tests.support.comparison.users import UsersCase
-from tests.support.servers.processes import Etcd37Process, EtcdProcess
+from tests.support.servers.launchers.processes import Etcd37Process, EtcdProcess
 
 
 class UsersTests(UsersCase):

@@ -12,8 +12,8 @@ from google.protobuf.message import Message
 from tests.support.clients.streams import GatewayStream, GrpcStream, ResponseStream
 from tests.support.clients.v3 import WATCH, GrpcioClient
 from tests.support.etcd import etcd_binary
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import HANG_S, EtcdProcess, ServerProcess, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 

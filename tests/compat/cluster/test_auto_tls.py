@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.support.servers.command import CommandProcess, EtcdCommandProcess
-from tests.support.servers.commandpair import PairCase
-from tests.support.servers.production import AUTHENTICATION, QUOTAS
+from tests.support.servers.cases.commandpair import PairCase
+from tests.support.servers.launchers.command import CommandProcess, EtcdCommandProcess
+from tests.support.servers.launchers.production import AUTHENTICATION, QUOTAS
 
 
 class AutoTLSTests(PairCase):

@@ -10,8 +10,8 @@ from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
 
 from tests.support.clients.etcdctl import answer_later
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import EtcdProcess, TLSFiles, free_ports
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import EtcdProcess, TLSFiles, free_ports
 from twistedkv.config.load import load_config
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext

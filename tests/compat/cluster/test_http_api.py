@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.support.servers.httpapi import PATIENT, HTTPCase, when_available
-from tests.support.servers.processes import Etcd37Process, EtcdProcess
+from tests.support.servers.cases.httpapi import PATIENT, HTTPCase, when_available
+from tests.support.servers.launchers.processes import Etcd37Process, EtcdProcess
 
 
 class EtcdLeaderTests(HTTPCase):

@@ -14,9 +14,9 @@ from google.protobuf.message import Message
 
 from tests.support.clients.etcdctl import CommandResult, EtcdctlCommand, run_built
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import Make, until
-from tests.support.servers.processes import HANG_S, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import Make, until
+from tests.support.servers.launchers.processes import HANG_S, EtcdProcess, ServerProcess, TwistedkvProcess
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from tests.support.load.writing import Writer, missing
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import successor_of, until
-from tests.support.servers.processes import EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import successor_of, until
+from tests.support.servers.launchers.processes import EtcdProcess, ServerProcess, TwistedkvProcess
 
 _PAUSE_S = 0.05  # The pause between two writes.
 

@@ -11,9 +11,16 @@ import sys
 from tests.support.etcd import etcd_binary
 from tests.support.security.certificates import authority, signed_pair
 from tests.support.security.revocation import revocation_list
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import start_together
-from tests.support.servers.processes import HANG_S, EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess, free_ports
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import start_together
+from tests.support.servers.launchers.processes import (
+    HANG_S,
+    EtcdProcess,
+    ServerProcess,
+    TLSFiles,
+    TwistedkvProcess,
+    free_ports,
+)
 from twistedkv.app.pki.files.directory import KeyPairFiles
 
 # The HTTP/2 preface, with an empty SETTINGS frame.

@@ -10,9 +10,9 @@ from twisted.trial.unittest import TestCase
 
 from tests.support.clients.etcdctl import answer_later
 from tests.support.security.pki import ensure_certificates
-from tests.support.servers.case import ServerCase
-from tests.support.servers.follower import Follower
-from tests.support.servers.processes import EtcdProcess, TLSFiles, free_ports
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.follower import Follower
+from tests.support.servers.launchers.processes import EtcdProcess, TLSFiles, free_ports
 from twistedkv.client.transport.connection import connect
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest

@@ -5,9 +5,9 @@ Their requests for hashes are tested in ``test_compaction_hashes``, and those fo
 
 from __future__ import annotations
 
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import EtcdProcess, ServerFailed, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import EtcdProcess, ServerFailed, ServerProcess, TwistedkvProcess
 
 
 class ForwardedLeaseTests(ServerCase):

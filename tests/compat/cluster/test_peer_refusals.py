@@ -17,9 +17,9 @@ from twisted.trial.unittest import TestCase
 from tests.support.protocols.httpfakes import parse
 from tests.support.security.certificates import signed_pair
 from tests.support.security.pki import ensure_certificates
-from tests.support.servers.case import ServerCase
-from tests.support.servers.follower import Follower
-from tests.support.servers.processes import EtcdProcess, TLSFiles, free_ports
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.follower import Follower
+from tests.support.servers.launchers.processes import EtcdProcess, TLSFiles, free_ports
 from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles
 from twistedkv.pb.encode import varint
 from twistedkv.raft.messages import Message, MessageType

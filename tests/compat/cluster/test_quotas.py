@@ -7,9 +7,9 @@ import subprocess
 from tests.support.clients.etcdctl import etcdctl_path
 from tests.support.clients.quotas import list_quotas, set_quota, use_of
 from tests.support.etcd import etcd_binary
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import Make, until
-from tests.support.servers.processes import Etcd36Process, Etcd37Process, EtcdProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import Make, until
+from tests.support.servers.launchers.processes import Etcd36Process, Etcd37Process, EtcdProcess, TwistedkvProcess
 from twistedkv.errors import Code
 from twistedkv.pb import rpc_pb2 as pb
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 from tests.support.clients.etcdctl import EtcdctlCommand, run_built
 from tests.support.etcd import V3_6
-from tests.support.servers.case import ServerCase
-from tests.support.servers.command import CommandProcess, EtcdCommandProcess
-from tests.support.servers.production import AUTHENTICATION, QUOTAS
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.command import CommandProcess, EtcdCommandProcess
+from tests.support.servers.launchers.production import AUTHENTICATION, QUOTAS
 
 _PLAIN = (
     *("--data-dir=@D", "--listen-client-urls=http://127.0.0.1:@C", "--advertise-client-urls=http://127.0.0.1:@C"),

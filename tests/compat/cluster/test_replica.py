@@ -1,9 +1,9 @@
-"""A replica of etcd. ``tests/long/test_replicas.py`` has other versions, and faults."""
+"""A replica of etcd. ``tests/long/cluster/test_replicas.py`` has other versions, and faults."""
 
 from __future__ import annotations
 
-from tests.support.servers.processes import Etcd37Process
-from tests.support.servers.replicas import ReplicaCase
+from tests.support.servers.cases.replicas import ReplicaCase
+from tests.support.servers.launchers.processes import Etcd37Process
 
 
 class ReplicaTests(ReplicaCase):

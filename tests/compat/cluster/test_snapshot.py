@@ -21,9 +21,9 @@ from twisted.trial.unittest import TestCase
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.etcd import etcd_binary
 from tests.support.members.replayed import Member
-from tests.support.servers.case import ServerCase
-from tests.support.servers.follower import Follower
-from tests.support.servers.processes import EtcdProcess, free_ports
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.follower import Follower
+from tests.support.servers.launchers.processes import EtcdProcess, free_ports
 from tests.support.storage.databases import sqlite_at
 from tests.support.storage.hashes import hash_kv
 from tests.support.v2.trees import content, new_store, told

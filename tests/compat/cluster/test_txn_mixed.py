@@ -8,10 +8,16 @@ from urllib.request import urlopen
 
 from tests.support.clients.v3 import CallResult
 from tests.support.comparison.permissions import UsersSide
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, Etcd36Process, Etcd37Process, EtcdProcess, TwistedkvProcess
-from tests.support.servers.production import QUOTAS
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import (
+    HANG_S,
+    Etcd36Process,
+    Etcd37Process,
+    EtcdProcess,
+    TwistedkvProcess,
+)
+from tests.support.servers.launchers.production import QUOTAS
 from twistedkv.pb.rpc_pb2 import (
     NOSPACE,
     AlarmRequest,

@@ -6,9 +6,15 @@ import json
 from urllib.request import urlopen
 
 from tests.support.etcd import REFERENCE, V3_6, V3_7
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import ClusterOfProcesses, Make, until
-from tests.support.servers.processes import Etcd36Process, Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import ClusterOfProcesses, Make, until
+from tests.support.servers.launchers.processes import (
+    Etcd36Process,
+    Etcd37Process,
+    EtcdProcess,
+    ServerProcess,
+    TwistedkvProcess,
+)
 from twistedkv.pb.rpc_pb2 import DowngradeRequest, DowngradeResponse
 
 

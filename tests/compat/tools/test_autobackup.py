@@ -5,10 +5,10 @@ from __future__ import annotations
 import subprocess
 
 from tests.support.etcd import V3_7, etcd_binary
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import Etcd37Process, TwistedkvProcess
-from tests.support.servers.production import ENCRYPTION
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import Etcd37Process, TwistedkvProcess
+from tests.support.servers.launchers.production import ENCRYPTION
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 
 

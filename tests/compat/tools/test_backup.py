@@ -9,9 +9,9 @@ from urllib.request import Request, urlopen
 
 from tests.support.comparison.moves import QUICK, MoveCase
 from tests.support.etcd import REFERENCE, V3_7
-from tests.support.servers.cluster import successor_of, until
-from tests.support.servers.processes import EtcdProcess, ServerProcess
-from tests.support.servers.production import ENCRYPTION
+from tests.support.servers.launchers.cluster import successor_of, until
+from tests.support.servers.launchers.processes import EtcdProcess, ServerProcess
+from tests.support.servers.launchers.production import ENCRYPTION
 
 
 class BackupTests(MoveCase):

@@ -7,8 +7,8 @@ import subprocess
 import urllib.request
 
 from tests.support.etcd import V3_7, etcd_binary
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import EtcdProcess, ServerProcess, TwistedkvProcess
 
 _FILE = """\
 name: {name}

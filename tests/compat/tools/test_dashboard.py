@@ -1,7 +1,7 @@
 """The dashboard in ``contrib/grafana.json`` works with etcd, too."""
 
 from tests.support.manual.dashboard import DashboardCase
-from tests.support.servers.processes import EtcdProcess
+from tests.support.servers.launchers.processes import EtcdProcess
 
 
 class DashboardTests(DashboardCase):

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.support.clients.etcdctl import EtcdctlCommand, run_built
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import EtcdProcess, TwistedkvProcess
-from tests.support.servers.production import AUTHENTICATION
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import EtcdProcess, TwistedkvProcess
+from tests.support.servers.launchers.production import AUTHENTICATION
 
 
 def _commands(*lines: str) -> list[EtcdctlCommand]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests import ROOT
 from tests.support.manual.documentation import Block, DocumentationCase
-from tests.support.servers.processes import EtcdProcess
+from tests.support.servers.launchers.processes import EtcdProcess
 from twistedkv.pb.rpc_pb2 import PutRequest
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.postgresql.membercase import DisklessProcess, LogInStorageCase
 from tests.support.etcd import V3_7
-from tests.support.servers.processes import EtcdProcess
+from tests.support.servers.launchers.processes import EtcdProcess
 
 
 class ImportTests(LogInStorageCase):

@@ -20,10 +20,10 @@ from tests.support.clients.v3 import GrpcioClient, connect_http
 from tests.support.comparison.differential import equal
 from tests.support.comparison.operations import EntryPoint, Step
 from tests.support.etcd import V3_7, etcd_binary
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, EtcdProcess, ServerProcess, TwistedkvProcess
-from tests.support.servers.production import QUOTAS
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.production import QUOTAS
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.health_pb2 import HealthCheckRequest
 from twistedkv.server.etcdfiles.database import OWN, TIMES, V2_NODES

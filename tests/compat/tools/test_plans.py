@@ -10,9 +10,9 @@ from twisted.trial.unittest import TestCase
 from tests.support.clients.library import client_of
 from tests.support.clients.users import PASSWORD, enable_users
 from tests.support.clientside.plans import apply_all, batches, omitted
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
-from tests.support.servers.production import AUTHENTICATION
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.production import AUTHENTICATION
 from twistedkv.client import Client
 from twistedkv.console.actions import latest
 from twistedkv.console.encoding import base64_of

@@ -8,8 +8,8 @@ from typing import Any
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.etcd.clients import resolver_binary
 from tests.support.manual.servicespage import ServicesPageCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, Etcd37Process, TwistedkvProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, Etcd37Process, TwistedkvProcess
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.pb.rpc_pb2 import StatusRequest
 

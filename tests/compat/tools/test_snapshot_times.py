@@ -9,8 +9,8 @@ from pathlib import Path
 from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, Binary, Program, run
 from tests.support.etcd import VERSIONS, etcd_binary
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import HANG_S, EtcdProcess, ServerProcess, TwistedkvProcess
 from twistedkv.client import BlockingClient
 from twistedkv.client.kv.times import NoTimesError
 from twistedkv.pb.methods import HASH_KV

@@ -6,8 +6,8 @@ from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.commands.keyspace import KeySpaceScenarios
 from tests.support.commands.operations import DiagnosisScenarios, LoginScenarios, MemberScenarios, SnapshotScenarios
 from tests.support.commands.v2 import V2Scenarios
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import Etcd36Process, Etcd37Process, EtcdProcess, ServerProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import Etcd36Process, Etcd37Process, EtcdProcess, ServerProcess
 
 
 class KeySpaceTests(KeySpaceScenarios, CommandCase):

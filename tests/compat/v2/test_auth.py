@@ -18,8 +18,8 @@ from twisted.trial.unittest import TestCase
 
 from tests.support.clients.v2 import V2Client, V2Request, form
 from tests.support.comparison import v2comparison
-from tests.support.servers.processes import ServerProcess
-from tests.support.servers.shared import level_v2_indexes, v2_pair
+from tests.support.servers.launchers.processes import ServerProcess
+from tests.support.servers.launchers.shared import level_v2_indexes, v2_pair
 
 _ROOT = "root:secret"
 _READ_ALL = {"kv": {"read": ["/*"], "write": ["/*"]}}

@@ -1,4 +1,4 @@
-"""Compares our v2 API with etcd's, response by response; :mod:`tests.long.test_v2_differential` compares more."""
+"""Compares our v2 API with etcd's, response by response; :mod:`tests.long.compat.test_v2_differential` has more."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from tests.support.comparison.v2badinput import AT_ONCE
 from tests.support.comparison.v2comparison import equal, same_body
 from tests.support.comparison.v2differential import TABLES, Run, compare_random_steps, shared_pair
 from tests.support.comparison.v2pair import poll_of
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, EtcdProcess, TwistedkvProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, EtcdProcess, TwistedkvProcess
 
 _EVENT_TIMEOUT_S = HANG_S
 _SILENCE_S = 0.3  # How long to wait when no response is expected; no event could confirm that none will come.

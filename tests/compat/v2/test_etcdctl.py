@@ -15,10 +15,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.clients.etcdctlv2 import Etcdctl, V2CommandResult, get_status, v2_index, wait_for_watchers
 from tests.support.clients.v2 import V2Client, form
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import ClusterOfProcesses, start_together, until
-from tests.support.servers.processes import EtcdProcess, TwistedkvProcess
-from tests.support.servers.shared import V2_OPTIONS, level_v2_indexes, v2_pair
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import ClusterOfProcesses, start_together, until
+from tests.support.servers.launchers.processes import EtcdProcess, TwistedkvProcess
+from tests.support.servers.launchers.shared import V2_OPTIONS, level_v2_indexes, v2_pair
 
 KEYS = r"""
     get -q none; ls none; set k/a one; set k/a two; set k/empty ''; set --ttl 9000 k/ttl y; set k/a/b under-a-file

@@ -7,8 +7,14 @@ from tests.support.clients.programs import TWISTEDKVCTL, run
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.clients.v2 import V2Client, V2Response, form
 from tests.support.etcd import V3_7
-from tests.support.servers.cluster import STEADY_LEADER, start_together, until
-from tests.support.servers.processes import Etcd36Process, Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.cluster import STEADY_LEADER, start_together, until
+from tests.support.servers.launchers.processes import (
+    Etcd36Process,
+    Etcd37Process,
+    EtcdProcess,
+    ServerProcess,
+    TwistedkvProcess,
+)
 
 
 class LaterMembersTests(CommandCase):

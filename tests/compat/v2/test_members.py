@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.clients.v2 import V2Request
 from tests.support.clients.v2pages import JSON, ask, get
-from tests.support.servers.shared import v2_pair
+from tests.support.servers.launchers.shared import v2_pair
 
 _HEADERS = ("content-type", "content-length", "allow", "x-content-type-options", "x-etcd-index")
 _OWN = re.compile(rb'(?<="id":")[0-9a-f]+|127\.0\.0\.1:\d+|(?<=No such member: )[0-9a-f]+')

@@ -6,9 +6,9 @@ import http.client
 import json
 from typing import Any, NamedTuple
 
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, EtcdProcess, ServerProcess, TwistedkvProcess
 
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 

@@ -20,8 +20,8 @@ from bench.large.probe import Probe
 from bench.large.report import Results
 from bench.load import Job, key_of, requests
 from tests import ROOT
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import TLSFiles
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TLSFiles
 from twistedkv.pb import rpc_pb2 as pb
 
 

@@ -13,7 +13,7 @@ from tests.support.comparison.differential import equal
 from tests.support.comparison.operations import EntryPoint, Step
 from tests.support.comparison.v2comparison import same_body
 from tests.support.comparison.watchshape import misshapen
-from tests.support.servers.processes import EtcdProcess
+from tests.support.servers.launchers.processes import EtcdProcess
 from twistedkv.pb import kv_pb2
 from twistedkv.pb import rpc_pb2 as pb
 

@@ -22,9 +22,9 @@ from bench.lightload import RATES
 from tests import ROOT
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.etcd.clients import benchmark_binary
-from tests.support.servers.cluster import until
-from tests.support.servers.network import can_create_namespaces, run_in_new_network
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.faults.network import can_create_namespaces, run_in_new_network
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb.rpc_pb2 import AuthUserListRequest
 
 PERMISSION_DENIED = 7

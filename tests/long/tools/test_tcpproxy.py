@@ -7,9 +7,9 @@ import socket
 import threading
 from pathlib import Path
 
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S, ServerProcess
-from tests.support.servers.tcpproxy import Fate, Network
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.faults.tcpproxy import Fate, Network
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 
 
 class Echo(ServerProcess):

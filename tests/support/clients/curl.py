@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from tests.support.programs import require
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, TLSFiles
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, TLSFiles
 
 WANTS_EVENTS: Final = ("-H", "Accept: text/event-stream")
 FOR_EVER: Final = "wait=1h"  # A poll with this query does not end by itself during a test.

@@ -13,7 +13,7 @@ from twisted.internet.threads import deferToThread
 
 from tests.support.etcd import REFERENCE, etcd_binary
 from tests.support.programs import require
-from tests.support.servers.processes import HANG_S, ServerFailed, ServerProcess
+from tests.support.servers.launchers.processes import HANG_S, ServerFailed, ServerProcess
 from twistedkv.pb.rpc_pb2 import RangeResponse
 
 

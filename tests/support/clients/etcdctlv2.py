@@ -16,8 +16,8 @@ from typing import NamedTuple
 from tests.support.clients.etcdctl import etcdctl_path
 from tests.support.clients.v2 import V2Client, V2Request
 from tests.support.etcd import REFERENCE
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, ServerProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 
 TIMEOUT_S = HANG_S  # The time that one command may take.
 

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 from tests.support.clients.streams import GatewayStream, GrpcStream, ResponseStream
 from tests.support.clients.v3 import KEEP_ALIVE, OBSERVE, WATCH, CallResult, GatewayClient, GrpcioClient, Rpc
 from tests.support.comparison.operations import EntryPoint, Step
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.launchers.processes import ServerProcess
 from twistedkv.pb import kv_pb2
 from twistedkv.pb import rpc_pb2 as pb
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.servers.processes import HANG_S, ServerProcess
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 from twistedkv.client import Client
 
 

@@ -14,8 +14,8 @@ from typing import Protocol
 
 from twisted.scripts.twistd import run as run_twistd
 
-from tests.support.servers.processes import HANG_S
-from tests.support.servers.warm import WarmProcess
+from tests.support.servers.launchers.processes import HANG_S
+from tests.support.servers.launchers.warm import WarmProcess
 from twistedkv.cli.main import run as run_command
 
 

@@ -11,8 +11,8 @@ import etcd
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.clients.etcdctlv2 import wait_for_watchers
-from tests.support.servers.processes import HANG_S, TwistedkvProcess
-from tests.support.servers.shared import v2_server
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
+from tests.support.servers.launchers.shared import v2_server
 
 TIMEOUT_S = HANG_S
 

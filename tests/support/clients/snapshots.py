@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 
 from tests.support.clients.v3 import SNAPSHOT, GrpcioClient
-from tests.support.servers.processes import (
+from tests.support.servers.launchers.processes import (
     ServerProcess,
 )
 from twistedkv.pb import rpc_pb2 as pb

@@ -18,7 +18,7 @@ from google.protobuf import json_format
 from google.protobuf.message import Message
 
 from tests.support.clients.v3 import CallResult, GrpcioClient, Rpc, connect_http, to_json
-from tests.support.servers.processes import HANG_S, ServerProcess
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 
 _JOIN_TIMEOUT_S = HANG_S
 _IDLE_TIMEOUT_S = 300.0  # The timeout of a gateway stream on which nothing arrives.

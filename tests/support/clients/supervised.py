@@ -11,7 +11,7 @@ import sys
 import time
 from pathlib import Path
 
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.processes import HANG_S
 from twistedkv.agent.supervisor.processtree import running_processes
 
 # Prints its ID, each signal that an argument names, and each line of the FIFO "orders". A number is its exit status.

@@ -11,8 +11,8 @@ from typing import Any
 from tests import ROOT
 from tests.support.clients.etcdctl import environment_for
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import ServerProcess
 from twistedkv.pb.rpc_pb2 import PutRequest
 
 

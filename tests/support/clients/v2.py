@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from tests.support.servers.processes import HANG_S, ServerProcess
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 
 TIMEOUT_S = HANG_S
 FORM = "application/x-www-form-urlencoded"

@@ -7,7 +7,7 @@ from contextlib import closing
 from typing import Any
 
 from tests.support.clients.v2 import V2Client, V2Request, V2Response
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.launchers.processes import ServerProcess
 
 JSON = (("Content-Type", "application/json"),)
 

@@ -18,7 +18,7 @@ import grpc
 from google.protobuf import json_format
 from google.protobuf.message import Message
 
-from tests.support.servers.processes import HANG_S, ServerProcess
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb import v3election_pb2, v3lock_pb2
 

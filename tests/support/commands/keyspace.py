@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import sys
 
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess
 from twistedkv.pb.rpc_pb2 import CompactionRequest
 
 KEYS = {

@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.support.clients.etcdctl import environment_for
 from tests.support.clients.programs import TWISTEDKVCTL, Ended, run
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.cluster import reached_by, until
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess, free_ports
+from tests.support.servers.launchers.cluster import reached_by, until
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess, free_ports
 from twistedkv.pb.methods import AUTH_ENABLE, ROLE_ADD, USER_ADD, USER_GRANT_ROLE
 from twistedkv.pb.rpc_pb2 import AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest
 

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from tests.support.clients.v2 import V2Client, V2Request, form
-from tests.support.servers.processes import EtcdProcess, ServerProcess
+from tests.support.servers.launchers.processes import EtcdProcess, ServerProcess
 
 _KEYS = {
     "/a/b": "value=1",

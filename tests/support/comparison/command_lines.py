@@ -28,7 +28,7 @@ from pathlib import Path
 from tests.support.clients.etcdctl import environment_for
 from tests.support.clients.programs import Ended, Pause, Program, run
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.launchers.processes import ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 _VARIABLE = re.compile(r"\$([A-Z]+)(?:\+(\d+))?")

@@ -30,7 +30,13 @@ from tests.support.clients.v3 import CallResult, GatewayClient, GrpcioClient
 from tests.support.comparison.allowed import Comparison, Kind, Parts, differing
 from tests.support.comparison.operations import EntryPoint, OperationSource, Step
 from tests.support.etcd import REFERENCE
-from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess
+from tests.support.servers.launchers.processes import (
+    Etcd37Process,
+    EtcdProcess,
+    ServerProcess,
+    TLSFiles,
+    TwistedkvProcess,
+)
 from twistedkv.pb import rpc_pb2 as pb
 
 _MASKED_NUMBERS = (

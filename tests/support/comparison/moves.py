@@ -7,9 +7,9 @@ import os
 from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, Binary, Program, run
 from tests.support.etcd import V3_7, etcd_binary
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import ClusterOfProcesses, successor_of
-from tests.support.servers.processes import EtcdProcess, ServerFailed, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import ClusterOfProcesses, successor_of
+from tests.support.servers.launchers.processes import EtcdProcess, ServerFailed, ServerProcess, TwistedkvProcess
 
 AS_ROOT = "--user=root:secret"
 QUICK = "--bcrypt-cost=4"

@@ -16,7 +16,7 @@ from tests.support.clients.v3 import CallResult
 from tests.support.comparison.differential import ServerSide, follow, readable
 from tests.support.comparison.differential import equal as equal_answers
 from tests.support.comparison.operations import KEYS, EntryPoint, OperationSource, Step, prefix_end
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.launchers.processes import ServerProcess
 from twistedkv.errors import Code
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission, UserAddOptions

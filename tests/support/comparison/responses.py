@@ -17,8 +17,8 @@ from tests.support.comparison.differential import (
     http_parts,
 )
 from tests.support.comparison.operations import EntryPoint, Step
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import ServerProcess
 from tests.support.storage.requests import Request, Requests, next_page
 from twistedkv.pb import rpc_pb2 as pb
 

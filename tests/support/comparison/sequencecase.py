@@ -5,8 +5,8 @@ from __future__ import annotations
 from tests.support.clients.full import Falsify, FullClient
 from tests.support.comparison.differential import HashingProcess
 from tests.support.comparison.sequences import Run
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import EtcdProcess, ServerProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import EtcdProcess, ServerProcess
 
 
 class SequenceCase(ServerCase):

@@ -55,7 +55,7 @@ from tests.support.comparison.watchshape import (
     misshapen,
 )
 from tests.support.etcd import REFERENCE
-from tests.support.servers.processes import HANG_S, EtcdProcess, TLSFiles
+from tests.support.servers.launchers.processes import HANG_S, EtcdProcess, TLSFiles
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb import v3election_pb2 as election
 

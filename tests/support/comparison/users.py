@@ -9,9 +9,9 @@ from tests.support.clients.v3 import CallResult
 from tests.support.comparison.differential import HashingProcess
 from tests.support.comparison.operations import EntryPoint, Step
 from tests.support.comparison.permissions import UsersSide, run
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import ClusterOfProcesses, until
-from tests.support.servers.processes import EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import ClusterOfProcesses, until
+from tests.support.servers.launchers.processes import EtcdProcess, ServerProcess, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 _QUICK: Final = ("--bcrypt-cost=4",)

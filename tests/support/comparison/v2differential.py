@@ -20,8 +20,8 @@ from tests.support.clients.v2 import V2Client, V2Request, V2Response
 from tests.support.comparison.v2badinput import DIRECTORIES, FORMS, PAGES, PARAMETERS, PATHS, SIZES
 from tests.support.comparison.v2operations import Ask, Expire, Finish, Open, Step, V2OperationSource, target_of
 from tests.support.comparison.v2pair import ComparedServers, OpenPoll, Parted, poll_of
-from tests.support.servers.processes import EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess
-from tests.support.servers.shared import V2_OPTIONS, start_for_v2, start_shared
+from tests.support.servers.launchers.processes import EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess
+from tests.support.servers.launchers.shared import V2_OPTIONS, start_for_v2, start_shared
 
 # Without this option, a member that has just started refuses membership changes.
 _NOT_STRICT = "--strict-reconfig-check=false"

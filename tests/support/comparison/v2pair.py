@@ -14,7 +14,7 @@ from typing import Protocol
 from tests.support.clients.v2 import ConnectionEnded, NothingCame, Unreadable, V2Request, V2Response, form
 from tests.support.comparison.v2comparison import equal, excerpts, report, same_body
 from tests.support.comparison.v2operations import TOP, Open, joined, path_of, target_of
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.processes import HANG_S
 
 _EVENT_TIMEOUT_S = HANG_S
 _MOST_MARKERS = 20  # The maximum number of events that are created to reach a future waitIndex.

@@ -23,9 +23,9 @@ from tests.support.clients.v3 import GrpcioClient
 from tests.support.load.crash import Auditor, Dice, Violation
 from tests.support.load.observers import ReadObserver, WatchedHistory, WatchObserver
 from tests.support.load.witnesses import AuditedWriter, FailoverClient, LeaseKeeper, WriteGate
-from tests.support.servers.cluster import ClusterOfProcesses, start_together, until
-from tests.support.servers.processes import HANG_S, ServerFailed, ServerProcess
-from tests.support.servers.tcpproxy import Fate, Network
+from tests.support.servers.faults.tcpproxy import Fate, Network
+from tests.support.servers.launchers.cluster import ClusterOfProcesses, start_together, until
+from tests.support.servers.launchers.processes import HANG_S, ServerFailed, ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 OPTIONS = ("--snapshot-count", "500", "--snapshot-catchup-entries", "100")

@@ -16,7 +16,7 @@ from typing import Protocol
 
 from tests.support.clients.v3 import CallResult, GrpcioClient
 from tests.support.load.model import Changes, StoreModel
-from tests.support.servers.processes import HANG_S, ServerProcess
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import grpc
 
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.launchers.processes import ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 VALUE_BYTES = 256

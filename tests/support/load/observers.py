@@ -15,7 +15,7 @@ from tests.support.clients.v3 import WATCH, GrpcioClient
 from tests.support.load.crash import Auditor, ServerHistory, Violation
 from tests.support.load.model import StoreModel
 from tests.support.load.witnesses import ATTEMPT_TIMEOUT_S, CANCELLED, FailoverClient, is_passing
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.launchers.processes import ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 

@@ -19,7 +19,7 @@ from random import Random
 
 from tests.support.clients.v3 import connect_http
 from tests.support.load.loop import Loop
-from tests.support.servers.processes import HANG_S, ServerProcess
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.protocols.grpc.client import GrpcClientConnection
 

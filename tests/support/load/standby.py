@@ -6,7 +6,7 @@ import time
 from random import Random
 
 from tests.support.load.crash import CrashTest
-from tests.support.servers.standby import StandbyPair
+from tests.support.servers.cases.standby import StandbyPair
 
 
 class TakeoverTest(CrashTest):

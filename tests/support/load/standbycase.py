@@ -9,11 +9,11 @@ from typing import Any
 
 from tests.support.load.crash import FAST_ELECTION, Auditor, CrashWriter, ServerHistory
 from tests.support.load.standby import TakeoverTest
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.postgresql import Server
-from tests.support.servers.processes import HANG_S
-from tests.support.servers.standby import StandbyPair
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.cases.standby import StandbyPair
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.postgresql import Server
+from tests.support.servers.launchers.processes import HANG_S
 from twistedkv.pb import rpc_pb2 as pb
 
 _ALL = {"key": b"\x00", "range_end": b"\x00"}

@@ -18,7 +18,7 @@ from google.protobuf.message import Message
 from tests.support.clients.streams import GrpcStream
 from tests.support.clients.v3 import KEEP_ALIVE, CallResult, GrpcioClient
 from tests.support.load.crash import Auditor, Dice, Violation, write
-from tests.support.servers.processes import HANG_S, ServerProcess
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 ATTEMPT_TIMEOUT_S = 1.5  # This is shorter than a member's own timeout, because another member may answer sooner.

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 import grpc
 
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.launchers.processes import ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 

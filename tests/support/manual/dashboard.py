@@ -8,9 +8,9 @@ from typing import Any
 
 from tests import ROOT
 from tests.support.programs import require
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import ClusterOfProcesses, until
-from tests.support.servers.prometheus import PrometheusProcess, scrape_config
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import ClusterOfProcesses, until
+from tests.support.servers.launchers.prometheus import PrometheusProcess, scrape_config
 from twistedkv.pb.rpc_pb2 import CompactionRequest, PutRequest, RangeRequest
 
 _DASHBOARD = ROOT / "contrib" / "grafana.json"

@@ -29,10 +29,10 @@ from textwrap import dedent
 from typing import Final
 
 from tests import ROOT
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.localcluster import six_ports
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.cases.localcluster import six_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, free_ports
 
 _BLOCK: Final = re.compile(
     r"^```(?P<language>\w*)\n(?P<fenced>.*?)^```$|(?<=\n\n)(?P<indented>(?: {4}[^\n]*\n|\n(?= {4}))+)",

@@ -22,8 +22,8 @@ from tests.support.manual.documentation import DocumentationCase, blocks
 from tests.support.manual.examplefiles import example
 from tests.support.measurement.pauses import Pauses
 from tests.support.programs import require
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, ServerProcess, free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess, free_ports
 from twistedkv.client.discovery.outages import GRACE_S
 
 _AIM_S: Final = 2.0  # The time within which an instance must be gone, in addition to the intervals.

@@ -15,9 +15,9 @@ from google.protobuf.message import Message
 
 from tests import ROOT
 from tests.support.released.make import options_for, saved_keys
-from tests.support.servers.case import ServerCase
-from tests.support.servers.postgresql import Server
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.postgresql import Server
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 _ARCHIVES = ROOT / "tests/support/released"

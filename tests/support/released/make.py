@@ -22,8 +22,8 @@ from google.protobuf.message import Message
 
 from tests.support.clients.v3 import TIMEOUT_S, CallResult, GrpcioClient
 from tests.support.released.program import COMMITS, EarlierProcess
-from tests.support.servers.postgresql import Server, connect
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.launchers.postgresql import Server, connect
+from tests.support.servers.launchers.processes import ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 _YEARS_S = 9_000_000_000  # The longest TTL that a lease can have.

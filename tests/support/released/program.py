@@ -16,8 +16,8 @@ from typing import Any, BinaryIO, Final
 
 from tests import ROOT
 from tests.support.install.cache import build_once, cached
-from tests.support.servers.processes import TwistedkvProcess
-from tests.support.servers.warm import WarmProcess
+from tests.support.servers.launchers.processes import TwistedkvProcess
+from tests.support.servers.launchers.warm import WarmProcess
 
 # The commit of each release that later releases are tested against.
 COMMITS: Final = {

@@ -1,1 +1,1 @@
-"""Starts servers for tests, alone or as a cluster, and a proxy for the network between them."""
+"""Servers for tests: how they are started, which faults they get, and the tests that they share."""

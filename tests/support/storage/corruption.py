@@ -3,7 +3,7 @@
 import sqlite3
 from contextlib import closing
 
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import Batch, Bucket
 from twistedkv.storage.mvcc.consistency import META_LAST_VALUE

@@ -9,7 +9,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.servers.cluster import until
+from tests.support.servers.launchers.cluster import until
 from tests.support.storage.walcase import entries
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError, Batch, DatabaseUnavailableError

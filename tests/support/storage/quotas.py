@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.support.clients.quotas import list_quotas, set_quota
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.errors import Code
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.quotas.service import MAX_SUBJECT_BYTES

@@ -10,8 +10,8 @@ from random import Random
 
 from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from tests.support.storage.databases import OnDatabase, WithBackend
 from twistedkv.client import BlockingClient
 from twistedkv.errors import NoSpaceError

@@ -5,9 +5,17 @@ from __future__ import annotations
 from functools import partial
 
 from tests.support.clients.curl import WANTS_EVENTS
-from tests.support.servers.cluster import until
-from tests.support.servers.httpapi import ABSENT, CREATE_ONLY, PATIENT, HTTPCase, if_match, when_available, when_served
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.httpapi import (
+    ABSENT,
+    CREATE_ONLY,
+    PATIENT,
+    HTTPCase,
+    if_match,
+    when_available,
+    when_served,
+)
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 
 class ClusterTests(HTTPCase):

@@ -9,10 +9,10 @@ from typing import Final
 
 from tests.support.security.encryption import NEW, write_keys
 from tests.support.security.revocation import revocation_list
-from tests.support.servers.console import PASSWORD, ConsoleCase
-from tests.support.servers.httpapi import ABSENT, HTTPCase, if_none_match, when_available, when_served
-from tests.support.servers.processes import TwistedkvProcess, free_ports
-from tests.support.servers.production import AUTHENTICATION
+from tests.support.servers.cases.console import PASSWORD, ConsoleCase
+from tests.support.servers.cases.httpapi import ABSENT, HTTPCase, if_none_match, when_available, when_served
+from tests.support.servers.launchers.processes import TwistedkvProcess, free_ports
+from tests.support.servers.launchers.production import AUTHENTICATION
 from twistedkv.pb.auth_pb2 import Permission
 
 VERSIONS: Final = ("--http1.1", "--http2")

@@ -10,9 +10,9 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from tests.support.clients.curl import Curl
-from tests.support.servers.httpapi import HTTPCase, if_none_match, next_page
-from tests.support.servers.nginx import Nginx
-from tests.support.servers.processes import HANG_S, TwistedkvProcess
+from tests.support.servers.cases.httpapi import HTTPCase, if_none_match, next_page
+from tests.support.servers.launchers.nginx import Nginx
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY
 

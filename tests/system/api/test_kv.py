@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.support.clients.streams import GrpcStream
 from tests.support.clients.v3 import RANGE_STREAM
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 from twistedkv.api.services.rangestream import MAX_PART_BYTES
 from twistedkv.pb import rpc_pb2 as pb
 

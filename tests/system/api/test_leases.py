@@ -11,9 +11,9 @@ import time
 import grpc
 
 from tests.support.clients.v3 import KEEP_ALIVE
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 _SHORT_TTL_S = 2

@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.support.clients.etcdctl import EtcdctlCommand, run
 from tests.support.clients.snapshots import buckets_of
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 

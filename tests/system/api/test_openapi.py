@@ -8,9 +8,9 @@ from pathlib import Path
 
 from tests import ROOT
 from tests.support.openapi import python_with_tools
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess
-from tests.support.servers.production import AUTHENTICATION
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.production import AUTHENTICATION
 from twistedkv.pb import rpc_pb2 as pb
 
 _DESCRIPTION = ROOT / "twistedkv/api/rest/openapi.json"

@@ -6,10 +6,10 @@ from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
 from tests.support.security.pki import issue_user_certificate
-from tests.support.servers.cluster import until
-from tests.support.servers.console import PASSWORD, ConsoleCase
-from tests.support.servers.httpapi import HTTPCase
-from tests.support.servers.production import AUTHENTICATION, QUOTAS
+from tests.support.servers.cases.console import PASSWORD, ConsoleCase
+from tests.support.servers.cases.httpapi import HTTPCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.production import AUTHENTICATION, QUOTAS
 from twistedkv.errors import Code
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission

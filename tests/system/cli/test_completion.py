@@ -6,8 +6,8 @@ import subprocess
 
 from tests.support.clients.etcdctl import environment_for
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 
 class CompletionTests(ServerCase):

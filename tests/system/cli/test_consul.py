@@ -10,11 +10,11 @@ from urllib.parse import urlencode
 import consul
 
 from tests.support.discovery.statuses import gone, registered
-from tests.support.servers.cluster import until
-from tests.support.servers.consul import program, start_consul, start_traefik
-from tests.support.servers.processes import TwistedkvProcess, free_ports
-from tests.support.servers.prometheus import PrometheusProcess
-from tests.support.servers.serving import HOST, ServeCase, leaves, request, without_consul_itself
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.consul import program, start_consul, start_traefik
+from tests.support.servers.launchers.processes import TwistedkvProcess, free_ports
+from tests.support.servers.launchers.prometheus import PrometheusProcess
+from tests.support.servers.launchers.serving import HOST, ServeCase, leaves, request, without_consul_itself
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.pb.rpc_pb2 import TxnRequest

@@ -15,10 +15,10 @@ from urllib.parse import quote, unquote
 
 import consul
 
-from tests.support.servers.cluster import until
-from tests.support.servers.consul import program, start_consul
-from tests.support.servers.processes import TwistedkvProcess
-from tests.support.servers.serving import HOST, TOKEN, ConsulCommandCase, ServeCase, request
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.consul import program, start_consul
+from tests.support.servers.launchers.processes import TwistedkvProcess
+from tests.support.servers.launchers.serving import HOST, TOKEN, ConsulCommandCase, ServeCase, request
 
 EXPOSING: Final = ("--consul-kv=app/", "--consul-kv=db")
 

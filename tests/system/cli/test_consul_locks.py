@@ -10,10 +10,10 @@ from typing import Any, Final
 
 import consul
 
-from tests.support.servers import production
-from tests.support.servers.consul import start_consul
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess, free_ports
-from tests.support.servers.serving import ServeCase, request
+from tests.support.servers.launchers import production
+from tests.support.servers.launchers.consul import start_consul
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess, free_ports
+from tests.support.servers.launchers.serving import ServeCase, request
 from twistedkv.admin.users.teams import TeamGrant, team_grants
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission

@@ -5,12 +5,12 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from tests.support.servers import production
-from tests.support.servers.cluster import until
-from tests.support.servers.consul import program
-from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
-from tests.support.servers.prometheus import PrometheusProcess
-from tests.support.servers.serving import HOST, NodeCase, request
+from tests.support.servers.launchers import production
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.consul import program
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess, free_ports
+from tests.support.servers.launchers.prometheus import PrometheusProcess
+from tests.support.servers.launchers.serving import HOST, NodeCase, request
 
 
 class DeadMachineTests(NodeCase):

@@ -23,11 +23,11 @@ import dns.message
 import dns.query
 import grpc
 
-from tests.support.servers import production
-from tests.support.servers.cluster import until
-from tests.support.servers.consul import join_consul, start_consul
-from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
-from tests.support.servers.serving import (
+from tests.support.servers.launchers import production
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.consul import join_consul, start_consul
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess, free_ports
+from tests.support.servers.launchers.serving import (
     HOST,
     TOKEN,
     ConsulCommandCase,

@@ -14,7 +14,7 @@ from threading import Thread
 
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.programs import require
-from tests.support.servers.processes import HANG_S, TLSFiles, TwistedkvProcess, free_ports
+from tests.support.servers.launchers.processes import HANG_S, TLSFiles, TwistedkvProcess, free_ports
 
 _PASSWORD = 'se"cr\\et: ä\t#'
 

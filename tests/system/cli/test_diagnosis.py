@@ -8,9 +8,9 @@ from typing import Any
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.commands.operations import DiagnosisScenarios, ctl
 from tests.support.security.encryption import NEW, write_keys
-from tests.support.servers.cluster import until
-from tests.support.servers.owncertificates import OwnCertificatesProcess
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.owncertificates import OwnCertificatesProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb.rpc_pb2 import PutRequest
 
 

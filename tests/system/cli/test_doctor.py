@@ -8,8 +8,8 @@ from threading import Event
 
 from tests.support.clients.twistedkvctl import TWISTEDKVCTL, CommandCase, run
 from tests.support.security.encryption import NEW, OLD, keyring, write_keys
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import TwistedkvProcess, free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TwistedkvProcess, free_ports
 from twistedkv.app.restore.verifyworker import run_verify_worker
 from twistedkv.pb.diagnosis_pb2 import Rehearsal
 from twistedkv.server.diagnosis.backupverifier import DIRECTORY_NAME, VerifyJob

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.processes import TwistedkvProcess, free_ports
+from tests.support.servers.launchers.processes import TwistedkvProcess, free_ports
 
 
 class EndpointsTests(CommandCase):

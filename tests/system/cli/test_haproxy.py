@@ -13,8 +13,8 @@ from typing import Final
 
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.programs import require
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess, free_ports
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import (
     CheckResult,

@@ -13,8 +13,8 @@ from pathlib import Path
 
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.commands.keyspace import KEYS, KeySpaceScenarios
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 
 class KeySpaceTests(KeySpaceScenarios, CommandCase):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 
 class LimitTests(CommandCase):

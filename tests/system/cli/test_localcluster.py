@@ -9,7 +9,7 @@ import signal
 import socket
 
 from tests.support.programs import require
-from tests.support.servers.localcluster import TIMEOUT_S, LocalClusterCase
+from tests.support.servers.cases.localcluster import TIMEOUT_S, LocalClusterCase
 
 
 class LocalClusterTests(LocalClusterCase):

@@ -6,7 +6,7 @@ import sys
 from typing import Any
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.processes import HANG_S, TwistedkvProcess
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 from tests.system.client.programs import ProgramCase
 from twistedkv.cli.failures import ExitStatus
 

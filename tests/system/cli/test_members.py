@@ -6,7 +6,7 @@ import shutil
 
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.commands.operations import MemberScenarios, ctl
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 
 class MemberTests(MemberScenarios, CommandCase):

@@ -10,8 +10,8 @@ from tests import ROOT
 from tests.support.clients.etcdctl import environment_for
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.commands.operations import ctl
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess, TwistedkvProcess
 
 
 class MirrorTests(CommandCase):

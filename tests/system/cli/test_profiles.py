@@ -16,9 +16,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.command import CommandProcess
-from tests.support.servers.owncertificates import OwnCertificatesProcess
-from tests.support.servers.processes import HANG_S, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.owncertificates import OwnCertificatesProcess
+from tests.support.servers.launchers.command import CommandProcess
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess, TwistedkvProcess
 from twistedkv.client.config.certificates import uses_tls
 
 

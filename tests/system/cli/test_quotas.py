@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 _ROOT = ("--user", "root:pw")
 _SHOP = ("--user", "shop:pw")

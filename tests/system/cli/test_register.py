@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.servers.cluster import until
+from tests.support.servers.launchers.cluster import until
 from tests.system.client.programs import ProgramCase
 from twistedkv.client import Instance
 from twistedkv.client.discovery.statuses import parse_entry, report_key

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from twisted.internet.testing import MemoryReactor
 
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
 from twistedkv.agent.supervisor.readiness import withholding_readiness
 from twistedkv.agent.supervisor.restarts import MAX_TRIES

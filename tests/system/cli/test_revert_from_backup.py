@@ -11,11 +11,11 @@ import sys
 from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, run
 from tests.support.security.encryption import MARKER, NEW, OLD, write_keys
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.owncertificates import OwnCertificatesProcess
-from tests.support.servers.processes import HANG_S
-from tests.support.servers.production import AUTHENTICATION, ENCRYPTION
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.cases.owncertificates import OwnCertificatesProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S
+from tests.support.servers.launchers.production import AUTHENTICATION, ENCRYPTION
 
 SECRET = MARKER.decode()
 

@@ -12,8 +12,8 @@ from typing import Any
 from twisted.names import dns
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess, free_ports
 from twistedkv.cli.failures import ExitStatus
 from twistedkv.client.discovery.instances import Instance
 

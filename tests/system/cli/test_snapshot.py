@@ -9,7 +9,7 @@ import sys
 
 from tests.support.clients.twistedkvctl import CommandCase, environment_at
 from tests.support.commands.operations import SnapshotScenarios
-from tests.support.servers.processes import HANG_S, TwistedkvProcess
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 
 
 class SnapshotTests(SnapshotScenarios, CommandCase):

@@ -14,8 +14,8 @@ from pathlib import Path
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests.support.clients.supervised import Output, install_programs, is_running, kill_all_in
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
 from twistedkv.agent.supervisor import sentinels
 from twistedkv.agent.supervisor.processtree import Process, listed_by_ps, running_processes, send

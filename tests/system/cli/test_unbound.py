@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.manual.documentation import ROOT
 from tests.support.programs import require
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess, free_ports
 
 _ROOT_ZONE = "$TTL 86400\n. SOA ns.root. admin.root. 1 1800 900 604800 86400\n. NS ns.root.\nns.root. A 127.0.0.1"
 _COMMON = """

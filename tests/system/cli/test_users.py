@@ -6,7 +6,7 @@ import json
 
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.commands.operations import LoginScenarios
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv import testing
 from twistedkv.cli.failures import ExitStatus
 

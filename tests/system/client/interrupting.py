@@ -20,7 +20,7 @@ from threading import Thread
 from time import monotonic
 
 from tests.support.clientside.blocks import BLOCKS, TTL_S
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.processes import HANG_S
 from twistedkv.client import BlockingClient, Client
 from twistedkv.client.methods import LEASE_LEASES
 from twistedkv.pb.rpc_pb2 import LeaseLeasesRequest

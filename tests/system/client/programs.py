@@ -8,8 +8,8 @@ import subprocess
 import sys
 from typing import Any
 
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 from twistedkv.client import BlockingClient
 
 

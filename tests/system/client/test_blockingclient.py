@@ -9,9 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 from threading import Thread
 
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess, TwistedkvProcess
 from twistedkv.client import BlockingClient, Change, CompactedError, Key, KVError, NotElectedError
 from twistedkv.pb.methods import COMPACT
 from twistedkv.pb.rpc_pb2 import CompactionRequest

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 from twistedkv.client import BlockingClient, Client, Instance, State
 
 WEB = Instance("web", "10.0.0.5:8080")

@@ -13,8 +13,8 @@ from http.server import HTTPServer, SimpleHTTPRequestHandler
 from twisted.internet.defer import TimeoutError
 
 from tests.support.security.certificates import authority, signed_pair
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
 from twistedkv.client import Check, Client, Instance
 from twistedkv.client.loopthread import LoopThread

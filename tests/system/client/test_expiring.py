@@ -7,7 +7,7 @@ from datetime import timedelta
 from urllib.request import Request, urlopen
 
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
 from twistedkv.client import BlockingClient
 from twistedkv.client.methods import LEASE_LEASES

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.processes import HANG_S, TwistedkvProcess
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 
 # freezegun replaces the clocks in the same way.
 _FREEZE = """

@@ -4,7 +4,7 @@ import signal
 
 from tests import ROOT
 from tests.support.clientside.blocks import BLOCKS
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
 
 ROUNDS = 2000

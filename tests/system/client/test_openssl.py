@@ -10,8 +10,8 @@ from twisted.internet import ssl
 from twisted.trial.unittest import TestCase
 from twisted.web.client import HTTPConnectionPool, ResponseNeverReceived, readBody
 
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S, TLSFiles, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import HANG_S, TLSFiles, TwistedkvProcess
 from twistedkv.client import Client, ConnectError, http_agent
 from twistedkv.protocols.tls.contexts import CertificateError
 

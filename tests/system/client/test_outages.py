@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.clients.library import client_of
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import ClusterOfProcesses, until
-from tests.support.servers.processes import HANG_S, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import ClusterOfProcesses, until
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess, TwistedkvProcess
 from twistedkv.client import BlockingClient
 
 TTL_S = 2

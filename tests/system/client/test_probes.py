@@ -31,7 +31,7 @@ from twisted.trial.unittest import TestCase
 from tests import ROOT
 from tests.support.logs import logged_warnings
 from tests.support.security.certificates import authority, signed_pair
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.processes import HANG_S
 from twistedkv.client.asyncioreactor import LoopReactor
 from twistedkv.client.discovery.checks import Check, HealthMonitor, runners
 from twistedkv.client.discovery.checks.httpprobe import MAX_REDIRECTS

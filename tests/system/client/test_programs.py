@@ -11,8 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from tests.support.clients.library import client_of
-from tests.support.servers.case import ServerCase
-from tests.support.servers.processes import HANG_S, ServerProcess, TwistedkvProcess, free_ports
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess, TwistedkvProcess, free_ports
 from tests.system.client.programs import ProgramCase
 from twistedkv.client import BlockingClient, Change, Client, Key
 

@@ -15,8 +15,8 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S
 from tests.system.docs.examples import empty_member
 from twistedkv.client import methods
 from twistedkv.pb import rpc_pb2 as pb

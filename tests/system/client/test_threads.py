@@ -7,7 +7,7 @@ from pathlib import Path
 
 from asgiref.sync import async_to_sync
 
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
 from twistedkv.client import Client, KVError
 

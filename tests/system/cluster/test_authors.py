@@ -6,8 +6,8 @@ import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.processes import TwistedkvProcess
-from tests.support.servers.production import AUTHENTICATION
+from tests.support.servers.launchers.processes import TwistedkvProcess
+from tests.support.servers.launchers.production import AUTHENTICATION
 from twistedkv.pb import rpc_pb2 as pb
 
 _USERS = ("root", "ann", "bob")  # Each user calls a different member.

@@ -8,9 +8,9 @@ from urllib.request import urlopen
 
 from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.servers.cluster import until
-from tests.support.servers.clustercase import ClusterCase
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.clustercase import ClusterCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 
 class AutoBackupTests(ClusterCase):

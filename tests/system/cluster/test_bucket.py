@@ -8,12 +8,12 @@ from datetime import UTC, datetime, timedelta
 from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, run
 from tests.support.security.encryption import MARKER, OLD, write_keys
-from tests.support.servers.cluster import until
-from tests.support.servers.clustercase import ClusterCase
-from tests.support.servers.owncertificates import OwnCertificatesProcess
-from tests.support.servers.processes import TwistedkvProcess
-from tests.support.servers.production import AUTHENTICATION, ENCRYPTION
-from tests.support.servers.s3 import BACKUP_URL, s3_client, start_s3
+from tests.support.servers.cases.clustercase import ClusterCase
+from tests.support.servers.cases.owncertificates import OwnCertificatesProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TwistedkvProcess
+from tests.support.servers.launchers.production import AUTHENTICATION, ENCRYPTION
+from tests.support.servers.launchers.s3 import BACKUP_URL, s3_client, start_s3
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.s3 import UPLOAD_BYTES, S3Store

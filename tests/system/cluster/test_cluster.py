@@ -14,9 +14,9 @@ from functools import partial
 from tests.support.clients.etcdctl import environment_for
 from tests.support.clients.programs import TWISTEDKVCTL, run
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.cluster import start_together, until
-from tests.support.servers.clustercase import SHORT_LOG, ClusterCase
-from tests.support.servers.processes import ServerFailed, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.clustercase import SHORT_LOG, ClusterCase
+from tests.support.servers.launchers.cluster import start_together, until
+from tests.support.servers.launchers.processes import ServerFailed, ServerProcess, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 # Without this option, each membership change waits until all members have been connected for five seconds.

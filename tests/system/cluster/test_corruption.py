@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tests.support.servers.cluster import until
-from tests.support.servers.clustercase import QUICK, ClusterCase
-from tests.support.servers.processes import ServerFailed
-from tests.support.servers.production import ENCRYPTION
+from tests.support.servers.cases.clustercase import QUICK, ClusterCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import ServerFailed
+from tests.support.servers.launchers.production import ENCRYPTION
 from tests.support.storage.corruption import corrupt
 
 

@@ -7,10 +7,10 @@ from contextlib import closing
 
 from tests.support.security.encryption import NEW, OLD, beginning, files_with, keyring
 from tests.support.security.pki import ensure_certificates
-from tests.support.servers.cluster import start_together, until
-from tests.support.servers.encryption import SECRETS, EncryptionCase
-from tests.support.servers.processes import TwistedkvProcess
-from tests.support.servers.production import ENCRYPTION
+from tests.support.servers.cases.encryption import SECRETS, EncryptionCase
+from tests.support.servers.launchers.cluster import start_together, until
+from tests.support.servers.launchers.processes import TwistedkvProcess
+from tests.support.servers.launchers.production import ENCRYPTION
 from twistedkv.pb.rpc_pb2 import PutRequest
 
 

@@ -28,13 +28,13 @@ from tests import ROOT
 from tests.support.clients.programs import TWISTD, TWISTEDKVCTL, Ended, run
 from tests.support.manual.documentation import blocks
 from tests.support.security.encryption import MARKER, NEW, OLD, files_with, write_keys
-from tests.support.servers import production
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.command import CommandProcess
-from tests.support.servers.network import Machine, can_create_namespaces, run_in_new_network
-from tests.support.servers.processes import HANG_S, EtcdProcess, ServerFailed, TwistedkvProcess, free_ports
-from tests.support.servers.production import AUTHENTICATION, BACKUPS
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.faults.network import Machine, can_create_namespaces, run_in_new_network
+from tests.support.servers.launchers import production
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.command import CommandProcess
+from tests.support.servers.launchers.processes import HANG_S, EtcdProcess, ServerFailed, TwistedkvProcess, free_ports
+from tests.support.servers.launchers.production import AUTHENTICATION, BACKUPS
 from twistedkv.app.main import run as run_member
 from twistedkv.app.pki.files.directory import CertificateFiles, own_key, read_certificate
 from twistedkv.app.pki.files.signing import Issuer

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from tests.support.load.crash import FAST_ELECTION
-from tests.support.servers.portoptions import PortOptionsCase
-from tests.support.servers.processes import TwistedkvProcess
-from tests.support.servers.production import QUOTAS
+from tests.support.servers.cases.portoptions import PortOptionsCase
+from tests.support.servers.launchers.processes import TwistedkvProcess
+from tests.support.servers.launchers.production import QUOTAS
 
 
 class PortOptionsTests(PortOptionsCase):

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from tests.support.security.encryption import MARKER, files_with
-from tests.support.servers import production
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers import production
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import LIST_QUOTAS
 from twistedkv.pb.v3lock_pb2 import LockRequest

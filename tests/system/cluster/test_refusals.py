@@ -18,9 +18,9 @@ from typing import NamedTuple
 
 import google_crc32c
 
-from tests.support.servers.cluster import STEADY_LEADER, start_together, until
-from tests.support.servers.clustercase import ClusterCase
-from tests.support.servers.processes import HANG_S, ServerProcess, TLSFiles, TwistedkvProcess
+from tests.support.servers.cases.clustercase import ClusterCase
+from tests.support.servers.launchers.cluster import STEADY_LEADER, start_together, until
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess, TLSFiles, TwistedkvProcess
 from twistedkv.config.urls import parse_url
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.protocols.http1.bodies import LAST_CHUNK, chunk

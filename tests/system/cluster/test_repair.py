@@ -9,10 +9,10 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 from tests.support.security.encryption import OLD, write_keys
-from tests.support.servers.cluster import until
-from tests.support.servers.clustercase import ClusterCase
-from tests.support.servers.lifecycle import LifecycleCase
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess, free_ports
+from tests.support.servers.cases.clustercase import ClusterCase
+from tests.support.servers.cases.lifecycle import LifecycleCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess, free_ports
 from tests.support.storage.databases import sqlite_at
 from tests.support.storage.flips import flip_text
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest

@@ -10,9 +10,9 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from tests.support.security.revocation import revocation_list
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, ServerProcess, TLSFiles, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess, TLSFiles, TwistedkvProcess
 from twistedkv.client import Client
 from twistedkv.errors import KVError
 

@@ -8,11 +8,11 @@ from contextlib import closing
 from tests.support.clients.streams import GrpcStream
 from tests.support.clients.v3 import KEEP_ALIVE, GatewayClient
 from tests.support.load.writing import Writer
-from tests.support.servers import production
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, TwistedkvProcess
-from tests.support.servers.starvation import starved
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.faults.starvation import starved
+from tests.support.servers.launchers import production
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 _TTL_S = 5

@@ -5,10 +5,10 @@ from __future__ import annotations
 from tests.support.clients.quotas import list_quotas, set_quota, use_of
 from tests.support.clients.v3 import GatewayClient
 from tests.support.security.encryption import OLD
-from tests.support.servers.cluster import until
-from tests.support.servers.encryption import EncryptionCase
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess
-from tests.support.servers.production import ENCRYPTION, QUOTAS
+from tests.support.servers.cases.encryption import EncryptionCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.production import ENCRYPTION, QUOTAS
 from tests.support.storage.flips import flip_text
 from twistedkv.errors import Code
 from twistedkv.pb.methods import HASH

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.load.crash import Auditor, Violation
 from tests.support.load.observers import ReadObserver, WatchObserver
 from tests.support.load.witnesses import LeaseKeeper
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 

@@ -11,11 +11,11 @@ from tests.support.clients.curl import Curl
 from tests.support.clients.etcdctl import etcdctl_path
 from tests.support.clients.programs import TWISTEDKVCTL, Binary, Ended, run
 from tests.support.security.platforms import WEB, PlatformCA
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.command import CommandProcess
-from tests.support.servers.processes import HANG_S, TLSFiles
-from tests.support.servers.production import AUDIT_LOG, AUTHENTICATION
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.command import CommandProcess
+from tests.support.servers.launchers.processes import HANG_S, TLSFiles
+from tests.support.servers.launchers.production import AUDIT_LOG, AUTHENTICATION
 from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles
 from twistedkv.client import BlockingClient
 from twistedkv.client.transport.renewal import check_file

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import shutil
 
-from tests.support.servers.cluster import until
-from tests.support.servers.drill import DrillCase, documented
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.cases.drill import DrillCase, documented
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S
 from twistedkv.server.backup.archive import BackupArchive, open_store
 
 

@@ -10,9 +10,9 @@ from http.client import HTTPConnection
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from tests.support.servers.console import PASSWORD, ConsoleCase
-from tests.support.servers.processes import free_ports
-from tests.support.servers.production import AUTHENTICATION
+from tests.support.servers.cases.console import PASSWORD, ConsoleCase
+from tests.support.servers.launchers.processes import free_ports
+from tests.support.servers.launchers.production import AUTHENTICATION
 from twistedkv.console.site import PROOF
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission

@@ -10,8 +10,8 @@ from http.client import HTTPResponse, HTTPSConnection
 from pathlib import Path
 
 from tests.support.security.pki import issue_user_certificate
-from tests.support.servers.console import PASSWORD, MemberConsoleCase
-from tests.support.servers.production import AUTHENTICATION
+from tests.support.servers.cases.console import PASSWORD, MemberConsoleCase
+from tests.support.servers.launchers.production import AUTHENTICATION
 from twistedkv.console.loginlimit import MAX_FAILURES
 from twistedkv.pb.rpc_pb2 import PutRequest
 

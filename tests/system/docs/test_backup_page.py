@@ -9,9 +9,9 @@ import os
 from datetime import UTC, datetime, timedelta
 
 from tests.support.manual.documentation import Block, DocumentationCase, blocks, section
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S
-from tests.support.servers.s3 import s3_client, start_s3
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S
+from tests.support.servers.launchers.s3 import s3_client, start_s3
 
 
 class BackupPageTests(DocumentationCase):

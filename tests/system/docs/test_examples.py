@@ -18,7 +18,7 @@ from urllib.request import Request, urlopen
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.manual.examplefiles import example
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.launchers.processes import HANG_S, free_ports
 from tests.system.docs.examples import PROGRAM, announced, localized, python_examples, variables_for
 from twistedkv import testing
 

@@ -2,9 +2,9 @@
 
 from tests import ROOT
 from tests.support.manual.documentation import Block, DocumentationCase
-from tests.support.servers.consul import program, start_consul
-from tests.support.servers.processes import free_ports
-from tests.support.servers.serving import request
+from tests.support.servers.launchers.consul import program, start_consul
+from tests.support.servers.launchers.processes import free_ports
+from tests.support.servers.launchers.serving import request
 
 VALUES = {"config/": b"", "config/web/binary": b"\xff\x00", "config/web/port": b"8080", "config/web/text": b"a\nb"}
 

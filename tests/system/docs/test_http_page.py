@@ -18,8 +18,8 @@ from tests import ROOT
 from tests.support.manual.documentation import Block, DocumentationCase, blocks
 from tests.support.manual.examplefiles import example
 from tests.support.programs import require
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, free_ports
 from tests.system.docs.examples import announced, python_examples
 from twistedkv.client import BlockingClient
 

@@ -14,8 +14,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import ROOT
 from tests.support.manual.documentation import Block, DocumentationCase, blocks, section
 from tests.support.programs import require
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S
 from twistedkv.app.process.logging import json_line
 
 _DOCS: Final = ROOT / "docs"

@@ -8,9 +8,9 @@ from datetime import UTC, datetime, timedelta
 
 from tests.support.manual.documentation import blocks, section
 from tests.support.programs import require
-from tests.support.servers.cluster import until
-from tests.support.servers.hosts import TIMEOUT_S, TKV, HostsCase
-from tests.support.servers.processes import ServerFailed
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.hosts import TIMEOUT_S, TKV, HostsCase
+from tests.support.servers.launchers.processes import ServerFailed
 
 SECRET = "a-value-that-must-stay-secret"
 PASSWORD = "a-password-that-must-stay-secret"

@@ -14,7 +14,7 @@ from typing import IO
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.manual.examplefiles import example
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.launchers.processes import HANG_S, free_ports
 from tests.system.docs.examples import announced, empty_member, variables_for
 from twistedkv.client import KeyValue
 from twistedkv.pb.methods import LEASE_REVOKE

@@ -7,14 +7,14 @@ from tests import ROOT
 from tests.support.manual.documentation import Block, blocks
 from tests.support.manual.examplefiles import example
 from tests.support.manual.servicespage import PAGE, ServicesPageCase
-from tests.support.servers.cluster import until
+from tests.support.servers.launchers.cluster import until
 
 
 class PageTests(ServicesPageCase):
     def test_page(self) -> None:
         """Instances that stop, fail or die leave all three, and a rolling restart fails no request.
 
-        tests/long/test_services_outage.py checks how soon they leave.
+        tests/long/discovery/test_services_outage.py checks how soon they leave.
         """
         self.follow_page()
         for block in self.other_blocks:

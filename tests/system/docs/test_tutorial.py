@@ -8,8 +8,8 @@ import sys
 from tests import ROOT
 from tests.support.manual.documentation import Block, DocumentationCase
 from tests.support.programs import require
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, free_ports
 
 _COMMAND = re.compile(r"^\$ (.*\n)((?:(?!\$ ).*\n)*)", re.MULTILINE)
 # These commands need time to show the expected result. A reader gives them that time by reading.

@@ -2,7 +2,7 @@
 
 from tests.support.clients.quotas import set_quota
 from tests.support.manual.dashboard import DashboardCase
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 
 class DashboardTests(DashboardCase):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from urllib.request import urlopen
 
 from tests.support.clients.quotas import set_quota
-from tests.support.servers.console import ConsoleCase
-from tests.support.servers.processes import free_ports
+from tests.support.servers.cases.console import ConsoleCase
+from tests.support.servers.launchers.processes import free_ports
 
 
 class NameTests(ConsoleCase):

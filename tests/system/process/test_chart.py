@@ -17,9 +17,20 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 from tests.support.security.platforms import PlatformCA
-from tests.support.servers.chart import CERT_MANAGER, CHART, IMAGE, PAIR, SERVICE, SHAPES, ChartCase, Pod, helm, render
-from tests.support.servers.cluster import start_together, until
-from tests.support.servers.faketime import clock_variables
+from tests.support.servers.faults.faketime import clock_variables
+from tests.support.servers.launchers.chart import (
+    CERT_MANAGER,
+    CHART,
+    IMAGE,
+    PAIR,
+    SERVICE,
+    SHAPES,
+    ChartCase,
+    Pod,
+    helm,
+    render,
+)
+from tests.support.servers.launchers.cluster import start_together, until
 from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.protocols.tls.certificates import is_good_for
 

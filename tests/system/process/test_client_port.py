@@ -18,7 +18,7 @@ from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
 
 from tests.support.security.pki import ensure_certificates
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.processes import HANG_S
 from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles
 from twistedkv.client.transport.connection import GrpcClient, connect
 from twistedkv.client.transport.endpoints import Endpoint

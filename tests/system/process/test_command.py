@@ -12,9 +12,9 @@ from urllib.request import urlopen
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.clients.etcdctl import EtcdctlCommand, run
-from tests.support.servers.command import CommandProcess
-from tests.support.servers.commandpair import PairCase
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.cases.commandpair import PairCase
+from tests.support.servers.launchers.command import CommandProcess
+from tests.support.servers.launchers.processes import HANG_S
 from twistedkv.storage.wal.files import WAL
 
 _PLAIN = ("--data-dir=@D", "--listen-client-urls=http://127.0.0.1:@C", "--listen-peer-urls=http://127.0.0.1:@P")

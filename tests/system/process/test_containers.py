@@ -18,9 +18,16 @@ from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests import ROOT
 from tests.support.security.pki import ensure_certificates
-from tests.support.servers.cluster import start_together, until
-from tests.support.servers.container import DATA, Container, as_user, compose_services, image_variables, instructions
-from tests.support.servers.network import Machine, can_create_namespaces, run_in_new_network
+from tests.support.servers.faults.network import Machine, can_create_namespaces, run_in_new_network
+from tests.support.servers.launchers.cluster import start_together, until
+from tests.support.servers.launchers.container import (
+    DATA,
+    Container,
+    as_user,
+    compose_services,
+    image_variables,
+    instructions,
+)
 from twistedkv import __version__
 from twistedkv.config.load import load_config
 from twistedkv.config.sources import ConfigError

@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 from tests.support.programs import require
-from tests.support.servers.command import CommandProcess
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.command import CommandProcess
+from tests.support.servers.launchers.processes import HANG_S
 from twistedkv.app.pki.files.options import tls_for_clients
 from twistedkv.config.load import load_config
 

@@ -10,7 +10,7 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.selectreactor import SelectReactor
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
-from tests.support.servers.network import Machine, can_create_namespaces, run_in_new_network
+from tests.support.servers.faults.network import Machine, can_create_namespaces, run_in_new_network
 from twistedkv.agent.listening import ListeningService
 from twistedkv.protocols.sockets import deadpeers
 from twistedkv.protocols.sockets.sharedport import listen_tcp

@@ -18,7 +18,7 @@ from twisted.internet.threads import deferToThread
 from twisted.logger import globalLogPublisher
 from twisted.trial.unittest import TestCase
 
-from tests.support.servers.processes import free_ports
+from tests.support.servers.launchers.processes import free_ports
 from twistedkv import embed
 from twistedkv.admin.facts import ask_members
 from twistedkv.admin.probe import probe

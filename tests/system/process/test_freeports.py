@@ -9,7 +9,7 @@ from typing import Any
 from twisted.internet.error import CannotListenError
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.servers.processes import free_ports
+from tests.support.servers.launchers.processes import free_ports
 from twistedkv.app.freeports import check_ports
 from twistedkv.config.load import load_config
 

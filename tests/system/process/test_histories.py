@@ -10,8 +10,8 @@ from pathlib import Path
 
 from tests import ROOT
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.servers.lifecycle import LifecycleCase, OneMemberCase, rows_of
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.cases.lifecycle import LifecycleCase, OneMemberCase, rows_of
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.server.ids import META_HISTORY, new_history
 
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from tests import ROOT
 from tests.support.programs import require
-from tests.support.servers.cluster import until
-from tests.support.servers.laptop import CLIENT_PROGRAM, SERVER, TKV, LaptopCase
-from tests.support.servers.localcluster import TIMEOUT_S
+from tests.support.servers.cases.laptop import CLIENT_PROGRAM, SERVER, TKV, LaptopCase
+from tests.support.servers.cases.localcluster import TIMEOUT_S
+from tests.support.servers.launchers.cluster import until
 
 _IMPORT = "import importlib, sys; [importlib.import_module(name) for name in sys.argv[1:]]"
 _FIND = """

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from tests import ROOT
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.processes import HANG_S, TwistedkvProcess
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 
 # Ends the process after its early imports, and prints its modules.
 _UNTIL_IMPORTED = """

@@ -18,9 +18,9 @@ from tests.support.clients.supervised import is_running
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.load.crash import Auditor, CrashWriter, ServerHistory
 from tests.support.logs import logged_warnings
-from tests.support.servers.cluster import until
-from tests.support.servers.lifecycle import LifecycleCase, Row, rows_of
-from tests.support.servers.processes import (
+from tests.support.servers.cases.lifecycle import LifecycleCase, Row, rows_of
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import (
     HANG_S,
     ServerFailed,
     ServerProcess,

@@ -7,9 +7,9 @@ import ssl
 from contextlib import closing
 
 from tests.support.security.privacy import open_to_others, umask
-from tests.support.servers.case import ServerCase
-from tests.support.servers.owncertificates import OwnCertificatesProcess
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.cases.owncertificates import OwnCertificatesProcess
+from tests.support.servers.launchers.processes import HANG_S
 
 _PEER_PATHS = (
     ("GET", "/members"),

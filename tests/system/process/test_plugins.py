@@ -1,6 +1,7 @@
 """The storage plugins in ``examples/plugins`` work. ``make test-install`` also installs one beside the wheel.
 
-The one for a server is tested in ``tests/postgresql/test_plugin.py``, and DuckDB in ``tests/long/test_plugins.py``.
+The one for a server is tested in ``tests/postgresql/test_plugin.py``, and DuckDB in
+``tests/long/databases/test_plugins.py``.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import ROOT
 from tests.support.manual.documentation import blocks
 from tests.support.manual.pluginpage import PLUGINS, source_of
-from tests.support.servers.plugins import PluginCase
+from tests.support.servers.cases.plugins import PluginCase
 
 
 class PluginTests(PluginCase):

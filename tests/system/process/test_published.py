@@ -1,6 +1,6 @@
 """Published configurations of etcd start twistedkv, with the same effect.
 
-Only ports and directories are changed; see :class:`~tests.support.servers.command.CommandProcess`.
+Only ports and directories are changed; see :class:`~tests.support.servers.launchers.command.CommandProcess`.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from urllib.request import urlopen
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.clients.etcdctl import EtcdctlCommand, run
-from tests.support.servers.command import CommandProcess
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.command import CommandProcess
+from tests.support.servers.launchers.processes import HANG_S
 
 _CLIENTS_TLS = "--cert-file=@K/server.crt --key-file=@K/server.key --client-cert-auth=true --trusted-ca-file=@K/ca.crt"
 _PEERS_TLS = (

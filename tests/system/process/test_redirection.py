@@ -15,7 +15,7 @@ from queue import Queue
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.manual.examplefiles import example
-from tests.support.servers.processes import HANG_S
+from tests.support.servers.launchers.processes import HANG_S
 from twistedkv import testing
 from twistedkv.client import BlockingClient, Client, Instance, KVError
 from twistedkv.client.config.options import PREFIXES

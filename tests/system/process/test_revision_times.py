@@ -7,9 +7,9 @@ from datetime import UTC, datetime, timedelta
 from urllib.request import urlopen
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 from twistedkv.client import BlockingClient
 
 

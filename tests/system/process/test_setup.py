@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from tests.support.servers.hosts import TKV, HostsCase
+from tests.support.servers.launchers.hosts import TKV, HostsCase
 
 SETUP = f"sudo {TKV} setup"
 FIRST = f"{SETUP} --backup-dir=/mnt/backups"

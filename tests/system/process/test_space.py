@@ -6,7 +6,7 @@ import os
 import sqlite3
 import sys
 
-from tests.support.servers.case import ServerCase
+from tests.support.servers.cases.case import ServerCase
 from tests.support.storage.databases import OnSQLite
 from tests.support.storage.space import FullDatabase
 

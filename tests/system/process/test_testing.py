@@ -14,8 +14,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 from tests.support.clients.users import PASSWORD, enable_users
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, free_ports
 from twistedkv import testing
 from twistedkv.client import Client
 from twistedkv.config.options import OPTIONS

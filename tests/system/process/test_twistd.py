@@ -16,8 +16,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import ROOT
 from tests.support.clients.programs import TWISTD, run
 from tests.support.clients.supervised import is_running
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import HANG_S, free_ports
 from twistedkv.app.data.directory import DataDirectory
 
 

@@ -8,7 +8,7 @@ from typing import Any
 from urllib.request import Request, urlopen
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.processes import (
+from tests.support.servers.launchers.processes import (
     ServerProcess,
     TwistedkvProcess,
 )

@@ -14,8 +14,8 @@ from functools import partial
 
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.commands.v2 import V2Scenarios
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb.rpc_pb2 import RangeRequest
 
 

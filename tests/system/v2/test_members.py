@@ -6,9 +6,9 @@ import json
 
 from tests.support.clients.v2 import V2Request, V2Response, form
 from tests.support.clients.v2pages import JSON, ask, get
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import until
+from tests.support.servers.launchers.processes import ServerProcess, TwistedkvProcess
 
 URLS = b'{"peerURLs":["http://127.0.0.1:%d"]}'
 OPTIONS = ("--strict-reconfig-check=false",)  # With this option, members need not have been connected for five seconds.

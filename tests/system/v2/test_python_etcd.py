@@ -12,7 +12,7 @@ import etcd.auth
 
 from tests.support.clients.etcdctlv2 import wait_for_watchers
 from tests.support.clients.pythonetcd import Aside, PythonEtcdCase
-from tests.support.servers.processes import free_ports
+from tests.support.servers.launchers.processes import free_ports
 
 
 class ClientTests(PythonEtcdCase):

@@ -16,7 +16,7 @@ import etcd
 
 from tests.support.clients.etcdctlv2 import wait_for_watchers, watchers
 from tests.support.clients.pythonetcd import Aside, PythonEtcdCase
-from tests.support.servers.cluster import until
+from tests.support.servers.launchers.cluster import until
 
 
 class RecipeTests(PythonEtcdCase):

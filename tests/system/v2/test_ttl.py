@@ -9,9 +9,9 @@ import time
 from datetime import UTC, datetime
 from typing import Any
 
-from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import ClusterOfProcesses, until
-from tests.support.servers.processes import HANG_S, ServerProcess, TwistedkvProcess
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.cluster import ClusterOfProcesses, until
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess, TwistedkvProcess
 
 LATEST_S = 1.0  # A key expires at most this long after its due time.
 PATIENCE_S = HANG_S

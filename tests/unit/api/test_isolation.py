@@ -1,4 +1,4 @@
-"""Users learn and change nothing outside their permissions. :mod:`tests.long.test_isolation` tries many more cases."""
+"""Users learn and change nothing outside their permissions. :mod:`tests.long.api.test_isolation` has more cases."""
 
 from pathlib import Path
 

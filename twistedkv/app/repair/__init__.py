@@ -14,7 +14,7 @@ Fetching the data can change the leader. A learner cannot send it if it runs etc
 log. A ``raft_log`` from another history stops the start and is not repaired; wrong ``revision_times`` cause a warning.
 
 Invariants:
-- A member keeps its log and its vote during a repair, also through a power cut: ``tests/long/test_repair.py``.
+- A member keeps its log and its vote during a repair, also through a power cut: ``tests/long/cluster/test_repair.py``.
 - A transient read error costs no data: ``tests/unit/app/repair/test_repairer.py``.
 - Once faults end, a cluster recovers with no manual step, unless an election needs the entries of a member under
   repair whose log has a membership change: ``tests/simulation/checks/recovery.py``.

@@ -18,7 +18,8 @@ The path from ``tkv member invite`` to a new voter, in which each step can be re
 
 Invariants:
 - Clients are served while certificates and the CA are rotated: ``tests/system/cluster/test_rotation.py``.
-- A program that trusts only a replaced CA still verifies the members: ``tests/long/test_running_programs.py``.
+- A program that trusts only a replaced CA still verifies the members:
+  ``tests/long/certificates/test_running_programs.py``.
 - A member that has confirmed a revocation enforces it: ``tests/simulation/checks/revocations.py``.
 - A wrong clock deletes no certificate's record, and locks nobody out: ``tests/simulation/test_clocks.py``.
 - A name belongs to one member, and a replica has no vote: ``tests/simulation/checks/identity.py``.

@@ -1,0 +1,84 @@
+"""Quotas on many keys, and in a cluster that is being upgraded."""
+
+from __future__ import annotations
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.support.clients.quotas import list_quotas, set_quota, use_of
+from tests.support.clients.v3 import GrpcioClient
+from tests.support.load.manykeys import VALUE_BYTES, key_of, load_keys
+from tests.support.measurement.pauses import Pauses
+from tests.support.released.program import Release011Process
+from tests.support.servers.cases.case import ServerCase
+from tests.support.servers.launchers.processes import TwistedkvProcess
+from twistedkv.errors import Code
+from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
+
+KEYS = 1_000_000
+ROUNDS = 10
+MAX_CPU_S = 0.02  # The member's CPU time for one Set. Visiting each key would take ten times as long.
+MAX_WAIT_S = 0.25  # The longest that another client may wait, on a busy machine.
+
+
+class ManyKeysTests(ServerCase):
+    def test_a_million_keys(self) -> None:
+        """Setting a quota on them stalls nobody. The count is exact at once, and after a restart."""
+        (server,) = self.start(TwistedkvProcess)
+        load_keys(server, KEYS)
+        server.restart()  # so that no work for the new keys is left
+        administrator, neighbour = self.client(server), self.client(server)
+        expected = (KEYS, KEYS * (len(key_of(0)) + VALUE_BYTES))
+        prefixes = [b"key/000000"[:length] for length in range(1, ROUNDS + 1)]  # each has all keys
+
+        def set_all(prefixes: list[bytes]) -> None:
+            for prefix in prefixes:
+                reply = set_quota(administrator, prefix=prefix, keys=KEYS)
+                self.assertEqual(reply.code, 0, reply.text)
+                self.assertEqual((reply.message.changed.use.keys, reply.message.changed.use.size_bytes), expected)
+
+        self.put_and_get_s(neighbour)  # connects
+        waits_s = []
+        with Pauses() as pauses, ThreadPoolExecutor(1) as pool:
+            setting = pool.submit(set_all, prefixes[::2])
+            while not waits_s or not setting.done():
+                waits_s.append(self.put_and_get_s(neighbour))
+            setting.result()
+            self.assertLess(max(waits_s) - pauses.total_s(), MAX_WAIT_S)
+        before_ns = server.cpu_nanoseconds()
+        set_all(prefixes[1::2])
+        self.assertLess((server.cpu_nanoseconds() - before_ns) / 1e9 / (ROUNDS // 2), MAX_CPU_S)
+
+        server.restart()
+        client = self.client(server)
+        self.assertEqual(use_of(client, b"key/"), expected)
+        self.assertEqual(client.call(PutRequest(key=key_of(KEYS))).code, Code.RESOURCE_EXHAUSTED)
+
+    def put_and_get_s(self, client: GrpcioClient) -> float:
+        """How long it takes to write and read a key that has no quota."""
+        began_s = time.monotonic()
+        self.assertEqual([client.call(each).code for each in (PutRequest(key=b"a"), RangeRequest(key=b"a"))], [0, 0])
+        return time.monotonic() - began_s
+
+
+class UpgradeTests(ServerCase):
+    def test_one_member_after_the_other(self) -> None:
+        """The first quota is refused, with the names of the members that are not upgraded yet, and these keep working.
+        Afterwards, all members count the keys from before, and enforce the quota."""
+        cluster = self.cluster_of(*[Release011Process] * 3)
+        cluster.start()
+        first, *others = cluster.members
+        self.assertEqual(list_quotas(self.client(first)).code, Code.UNIMPLEMENTED)
+        first.upgrade()
+        while others:
+            reply = set_quota(self.client(first), prefix=b"a/", keys=2)
+            self.assertEqual(reply.code, Code.FAILED_PRECONDITION, reply)
+            self.assertEqual([each for each in cluster.members if each.name in reply.text], others)
+            self.assertEqual(list(list_quotas(self.client(first)).message.quotas), [])
+            cluster.ctl("put", f"a/{len(others)}", "value", members=others)
+            others.pop().upgrade()
+        cluster.wait_until_equal()
+        self.assertEqual(set_quota(self.client(first), prefix=b"a/", keys=2).text, "")
+        for client in map(self.client, cluster.members):
+            self.assertEqual(use_of(client, b"a/"), (2, 2 * len("a/1value")))
+            self.assertEqual(client.call(PutRequest(key=b"a/3")).code, Code.RESOURCE_EXHAUSTED)

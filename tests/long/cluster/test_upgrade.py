@@ -1,0 +1,107 @@
+"""A cluster of an earlier release is upgraded to this one under load."""
+
+from __future__ import annotations
+
+from tests.support.clients.twistedkvctl import CommandCase
+from tests.support.load.observers import WatchObserver
+from tests.support.load.writing import Writer, missing
+from tests.support.released.make import put_v2, request_v2
+from tests.support.released.program import (
+    EarlierProcess,
+    Release011Process,
+    Release0150Process,
+    Release080Process,
+    Release100Process,
+    Release110Process,
+    Release120Process,
+    Release130Process,
+)
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess
+from twistedkv import __version__
+
+
+class UpgradeTests(CommandCase):
+    earlier = EarlierProcess
+
+    def test_one_member_after_the_other(self) -> None:
+        """No acknowledged write is lost, a watch receives every change once and in order, keys of the v2 API remain,
+        and the members have equal data, whatever releases they run."""
+        cluster = self.cluster_of(*[self.earlier] * 3)
+        cluster.start()
+        members = cluster.members
+        watcher = WatchObserver("watcher", members)
+        watcher.start()
+        self.addCleanup(watcher.finish)
+        writer = Writer(lambda: [each for each in members if each.running], b"w", pause_s=0.02)
+        writer.start()
+        self.addCleanup(writer.finish)
+        v2_keys = {}
+        for member in members:
+            put_v2(member, f"before-{member.name}", "value=x")
+            assert isinstance(member, EarlierProcess)
+            member.upgrade()
+            put_v2(member, f"after-{member.name}", "value=x")
+            v2_keys |= {f"/before-{member.name}": "x", f"/after-{member.name}": "x"}
+            cluster.wait_until_equal()
+            self.assertEqual([self.v2_keys(each) for each in members], [v2_keys] * 3)
+            self.server = member
+            found = [each["text"] for each in self.tkv_json("doctor")]
+            # Until the next release, this checkout has the same version as the last one.
+            is_mixed = member is not members[-1] and member.release != __version__
+            old = f"m3 twistedkv {member.release}"
+            self.assertEqual(any(old in text for text in found), is_mixed, found)
+            self.assertEqual(any(text.startswith("all members run twistedkv") for text in found), not is_mixed, found)
+        writer.finish()
+        for member in members:
+            self.assertEqual(missing([writer], member, b"w"), [], member.name)
+        watcher.wait_for(max(writer.acknowledged.values()), HANG_S)
+
+    def test_the_way_back(self) -> None:
+        """After the upgrade, a new member of the earlier release can take the place of one, and gets all data."""
+        cluster = self.cluster_of(*[self.earlier] * 3, options=["--strict-reconfig-check=false"])
+        cluster.start()
+        founders = [each for each in cluster.members if isinstance(each, EarlierProcess)]
+        for member in founders:
+            member.upgrade()
+        self.server = founders[0]
+        self.put_all({"key": "value"})
+        old = founders[-1]
+        cluster.ctl("member", "remove", f"{cluster.id_of(old):x}", members=founders[:1])
+        old.wait_for_end()
+        new = cluster.add(self.earlier)
+        new.start()
+        cluster.wait_until_equal()
+        self.server = new
+        self.assertEqual(self.tkv("get", "key"), "key\nvalue\n")
+
+    def v2_keys(self, member: ServerProcess) -> dict[str, str]:
+        """All keys of the v2 API, after everything that was acknowledged."""
+        return {node["key"]: node["value"] for node in request_v2(member, "?quorum=true")["node"]["nodes"]}
+
+
+class Release011UpgradeTests(UpgradeTests):
+    earlier = Release011Process
+
+
+class Release080UpgradeTests(UpgradeTests):
+    earlier = Release080Process
+
+
+class Release0150UpgradeTests(UpgradeTests):
+    earlier = Release0150Process
+
+
+class Release100UpgradeTests(UpgradeTests):
+    earlier = Release100Process
+
+
+class Release110UpgradeTests(UpgradeTests):
+    earlier = Release110Process
+
+
+class Release120UpgradeTests(UpgradeTests):
+    earlier = Release120Process
+
+
+class Release130UpgradeTests(UpgradeTests):
+    earlier = Release130Process

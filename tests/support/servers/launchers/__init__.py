@@ -1,0 +1,1 @@
+"""Start servers and commands for tests, alone or as a cluster."""
