@@ -202,7 +202,7 @@ takeover: .venv/.dev etcd ## Replace a stopped etcd cluster that has a million k
 bench-headline: .venv/.dev etcd ## Compare latency, failover, restarts and throughput with etcd, and draw README's chart, in about an hour. Needs root.
 	rm -rf build/headline
 	$(PY) -m bench.headline --results=build/headline
-	$(PY) -m bench.headline --results=build/headline --pairs=3 --tables slow-leader
+	$(PY) -m bench.headline --results=build/headline --pairs=3 --tables slow-leader restart
 	$(PY) -m bench.headline --results=build/headline --pairs=3 --summary --chart=docs/images/performance.svg
 
 bench-release: .venv/.dev etcd ## Compare the throughput of each storage and of a cluster with that of a release, such as BASELINE=1.2.0.

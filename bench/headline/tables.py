@@ -134,11 +134,7 @@ TABLES: Final = {
     ),
     "restart": Table(
         "Rolling restart, a lease of 10 s for each client",
-        {
-            "2,000 clients": RollingRestart(Setup(members=3), 2000),
-            "3,000 clients": RollingRestart(Setup(members=3), 3000),
-            "3,000 clients, with a user": RollingRestart(_LOCAL, 3000),
-        },
+        {f"{count:,} clients": RollingRestart(_LOCAL, count) for count in (1500, 3000)},
         Column("lost leases", lambda restart: restart.lost_leases, ",d"),
         (Column("share of a core at rest", lambda restart: restart.share_at_rest, ".0%"),),
     ),
@@ -173,7 +169,8 @@ SUMMARY: Final = (
     TABLES["reads"].only("At the leader, 40 clients", "At a follower, 40 clients"),
     TABLES["outage"],
     TABLES["slow-leader"].only("Leader runs 10% of the time", "Leader 90 ms from the others"),
-    TABLES["restart"].only("3,000 clients, with a user"),
+    TABLES["restart"].only("1,500 clients"),
     TABLES["zones"],
+    TABLES["writes"].only("Members 20 ms apart"),
     TABLES["follower"].only("Put, 50 clients", "Range, 50 clients", "Put, 1 client"),
 )
