@@ -80,6 +80,7 @@ class ProcessLog:
         self._journal = journal
         self._owner = -1 if owner is None else owner
         self._files: list[AppendedFile] = []
+        self._audit_version: tuple[int, int] | None = None  # The audit log's inode and time of modification.
         self._streams: list[LogStream] = []
         self._previous: dict[int, Any] = {}  # The handlers from before watch(), by signal.
         self._writing = RLock()  # All threads log.
@@ -140,6 +141,12 @@ class ProcessLog:
         self._files.append(file)
         return file
 
+    def note_audit_log(self) -> None:
+        """Remember the audit log's state, so that :meth:`rotate` can tell whether another program has emptied it."""
+        with suppress(OSError):
+            found = os.stat(self._config.audit_log)
+            self._audit_version = found.st_ino, found.st_mtime_ns
+
     def watch(self, reactor: IReactorFromThreads) -> None:
         """Rotate a log file on SIGHUP, and on SIGUSR1 as twistd does. Earlier handlers are still called."""
         if not self._files:
@@ -162,10 +169,15 @@ class ProcessLog:
                 signal.signal(number, handler)
 
     def rotate(self) -> None:
-        """Start new files; see :meth:`AppendedFile.rotate`. An audit log that exists is always rotated."""
-        if os.path.isfile(self._config.audit_log):
-            with suppress(OSError), closing(AppendedFile(self._config.audit_log, restricts=True)) as audit_log:
-                audit_log.rotate()  # The member notices that its file was moved.
+        """Start new files, except where logrotate has just left an empty one; see :meth:`AppendedFile.rotate`."""
+        path, noted = self._config.audit_log, self._audit_version
+        self.note_audit_log()
+        with suppress(OSError):
+            was_rotated = not os.path.getsize(path) and self._audit_version != noted and os.path.exists(f"{path}.1")
+            if os.path.isfile(path) and not was_rotated:
+                with closing(AppendedFile(path, restricts=True)) as audit_log:
+                    audit_log.rotate()  # The member notices that its file was moved.
+                self.note_audit_log()
         with self._writing:
             for file in self._files:
                 file.rotate()

@@ -116,6 +116,8 @@ class MemberProcess(MultiService):
     def _started(self, _: None, role: str, status: str) -> None:
         self._has_started = True
         _log.info("the {role} has started; process id {pid}", role=role, pid=os.getpid())
+        if self._log_output is not None:
+            self._log_output.note_audit_log()
         self._startup.started()
         self._systemd.ready(status)
 

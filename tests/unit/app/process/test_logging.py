@@ -143,15 +143,41 @@ class LogTests(SynchronousTestCase):
         self.assertEqual(path.read_text(), "second\n")
         self.assertEqual(path.stat().st_mode & 0o777, 0o600)
 
-    def test_audit_log_is_always_rotated(self) -> None:
-        """It may be empty, and another program may have replaced it."""
+    def audit_log(self) -> tuple[Path, ProcessLog]:
         path = self.path.with_name("audit")
+        path.write_text("first")
+        os.utime(path, (0, 0))
         log = ProcessLog(load_config({"audit-log": str(path)}, {}))
-        for content in ("first", "", "second"):
+        log.note_audit_log()
+        return path, log
+
+    def test_audit_log_is_rotated_on_a_quiet_day(self) -> None:
+        path, log = self.audit_log()
+        log.rotate()
+        log.rotate()
+        self.assertEqual([Path(f"{path}{end}").read_text() for end in ("", ".1", ".2")], ["", "", "first"])
+
+    def test_replaced_audit_log_is_rotated(self) -> None:
+        """It has new lines, or the rotation renames no file of the program that has replaced it."""
+        path, log = self.audit_log()
+        for content in ("", "second"):
             path.with_name("new").write_text(content)
             path.with_name("new").rename(path)
             log.rotate()
             self.assertEqual((path.read_text(), path.with_name("audit.1").read_text()), ("", content))
+
+    def test_audit_log_is_not_rotated_twice(self) -> None:
+        """A signal after logrotate's `create` or `copytruncate` renames nothing."""
+        for creates in (True, False):
+            path, log = self.audit_log()
+            old = path.with_name("audit.1")
+            if creates:
+                path.rename(old)
+            else:
+                old.write_text(path.read_text())
+            path.write_text("")
+            log.rotate()
+            self.assertEqual(old.read_text(), "first")
 
     def test_settings_of_the_rotation(self) -> None:
         settings = '{"maxage": 7, "compress": true, "localtime": false}'
