@@ -210,7 +210,7 @@ bench-release: .venv/.dev etcd ## Compare the throughput of each storage and of 
 	$(PY) -m bench.storages --baseline=$(BASELINE) --passes=5
 	$(PY) -m bench.headline --baseline=$(BASELINE) --tables follower
 
-bench: bench-headline bench-fleet ## Compare a member with etcd, also under Kubernetes, the storages with each other, and the clients with their peers. Needs root, h2load and valgrind.
+bench: bench-headline bench-fleet ## Compare a member with etcd, the storages with each other, and the clients with their peers. Needs root, h2load and valgrind.
 	$(PY) -m bench.headline --tables writer
 	$(PY) -m bench.lightload
 	for feature in encryption shipping; do $(PY) -m bench.headline --baseline=twistedkv --candidate=$$feature \
@@ -221,7 +221,6 @@ bench: bench-headline bench-fleet ## Compare a member with etcd, also under Kube
 	$(PY) -m bench.polls
 	$(PY) -m bench.neighbours
 	$(PY) -m bench.storages
-	$(PY) -m bench.kubernetes
 	$(PY) -m bench.instructions --features
 	-$(PY) -m bench.large --size=1 --rows=million-compaction,million-stopped --results=build/million.jsonl
 
