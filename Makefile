@@ -207,20 +207,20 @@ bench-headline: .venv/.dev etcd ## Compare latency, failover, restarts and throu
 
 bench-release: .venv/.dev etcd ## Compare the throughput of each storage and of a cluster with that of a release, such as BASELINE=1.2.0.
 	$(PY) -m tests.support.released.program
-	$(PY) -m bench.storages --baseline=$(BASELINE) --passes=5
+	$(PY) -m bench.headline --baseline=$(BASELINE) --tables=storages --seconds=2
 	$(PY) -m bench.headline --baseline=$(BASELINE) --tables follower
 
 bench: bench-headline bench-fleet ## Compare a member with etcd, the storages with each other, and the clients with their peers. Needs root, h2load and valgrind.
 	$(PY) -m bench.headline --tables writer
-	$(PY) -m bench.lightload
+	$(PY) -m bench.headline --tables=light-load --seconds=10 --pairs=3
 	for feature in encryption shipping; do $(PY) -m bench.headline --baseline=twistedkv --candidate=$$feature \
 		--tables=saturated --seconds=10 || exit; done
 	$(PY) -m bench
 	$(PY) -m bench --members=3 --rows=put-50x1,range-50x1
 	$(PY) -m bench.clients
 	$(PY) -m bench.polls
-	$(PY) -m bench.neighbours
-	$(PY) -m bench.storages
+	$(PY) -m bench.headline --tables=fairness --seconds=6 --pairs=3
+	$(PY) -m bench.headline --tables=storages --baseline=kine --seconds=2 --pairs=3
 	$(PY) -m bench.instructions --features
 	-$(PY) -m bench.large --size=1 --rows=million-compaction,million-stopped --results=build/million.jsonl
 
@@ -240,7 +240,7 @@ bench-fleet: .venv/.dev etcd ## Compare a storm of handshakes, and a rolling res
 	$(PY) -m bench.headline --tables storm restart --pairs=3
 
 bench-fairness: .venv/.dev etcd ## Compare a quiet client's latency beside a noisy one with etcd, in under five minutes.
-	$(PY) -m bench.neighbours
+	$(PY) -m bench.headline --tables=fairness --seconds=6 --pairs=3
 
 bench-replicas: .venv/.dev ## Measure how much work two replicas take off a leader.
 	$(PY) -m bench.replicas

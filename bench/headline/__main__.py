@@ -1,4 +1,4 @@
-"""``python -m bench.headline``: compare two servers by latency, failover and throughput.
+"""``python -m bench.headline``: compare two servers by latency, failover, throughput and CPU time.
 
 Each run starts a new cluster. The two runs of a pair follow each other, so that a machine that gets slower or faster
 does so for both, and the next pair begins with the other server. The tables go to standard output, progress to
@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from itertools import product
 from pathlib import Path
 
-from bench.headline.clusters import SERVERS, Server
+from bench.headline.clusters import KINE, SERVERS, Server
 from bench.headline.report import Pairs, Results, as_markdown, cell, chart
 from bench.headline.tables import DEFAULT_TABLES, SUMMARY, TABLES, Table
 from bench.report import machine
@@ -52,7 +52,8 @@ def measure(
                 runs.append(experiment.run(server, seconds))
             for table, title, shown in rows:
                 if shown == experiment:
-                    figure = f"{cell(table.compared, runs[-1:])} {table.compared.title}"
+                    parts = [runs[-1][key] for key in table.parts] or runs[-1:]
+                    figure = f"{cell(table.compared, parts)} {table.compared.title}"
                     sys.stderr.write(f"pair {turn + 1} of {pairs}: {table.title}: {title}: {server.name} {figure}\n")
         with shelve.open(shelf) as saved:  # It is closed each time, so that a run that is killed keeps its pairs.
             saved[keys[experiment]] = results[experiment]
@@ -77,6 +78,11 @@ def main(arguments: list[str]) -> int:
     if chosen.chart and not chosen.chart.parent.is_dir():
         parser.error(f"--chart: there is no directory {chosen.chart.parent}")
     tables = SUMMARY if chosen.summary else [TABLES[name] for name in chosen.tables]
+    baseline, candidate = SERVERS[chosen.baseline], SERVERS[chosen.candidate]
+    if KINE in (baseline, candidate) and tables != [TABLES["storages"]]:
+        parser.error("kine can only be compared in --tables=storages")
+    if TABLES["storages"] in tables and SERVERS["etcd"] in (baseline, candidate):
+        parser.error("etcd has only one storage; for --tables=storages, choose kine or a release as --baseline")
     distant = [table.title for table in tables if any(row.setup.round_trip_ms for row in table.rows.values())]
     if distant and not can_create_namespaces():
         parser.error(f"these tables need root, to create network namespaces: {'; '.join(distant)}")
@@ -84,7 +90,6 @@ def main(arguments: list[str]) -> int:
         benchmark_binary()  # Build it now, because Go cannot download its modules in those namespaces.
     if chosen.results:
         chosen.results.mkdir(parents=True, exist_ok=True)
-    baseline, candidate = SERVERS[chosen.baseline], SERVERS[chosen.candidate]
     with tempfile.TemporaryDirectory() as scratch:
         shelf = Path(chosen.results or scratch, "pairs")
         results = measure(tables, baseline, candidate, chosen.seconds, chosen.pairs, shelf)

@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 from bench.etcd import TwoPortEtcdProcess
 from bench.headline.delays import delay_packets, delay_syncs
 from bench.headline.generators import KEY, VALUE, LoadFailed
+from bench.kine import KineProcess
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.released.program import PROCESSES
 from tests.support.security.pki import ensure_certificates
@@ -53,6 +54,7 @@ class Server:
     options: tuple[Option, ...] = ()
 
 
+KINE: Final = Server("kine", KineProcess)  # It forms no cluster, so only the table of storages can use it.
 SERVERS: Final = {
     server.name: server
     for server in (
@@ -60,6 +62,7 @@ SERVERS: Final = {
         Server("twistedkv", TwistedkvProcess),
         Server("encryption", TwistedkvProcess, (_encryption,)),
         Server("shipping", TwistedkvProcess, (_shipping,)),
+        KINE,
         *(Server(release, kind) for release, kind in PROCESSES.items()),
     )
 }

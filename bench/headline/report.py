@@ -36,11 +36,13 @@ class Ratio:
         return f"{self.median:.2f} ({self.lowest:.2f} to {self.highest:.2f})"
 
 
-def median_pair(baseline: Iterable[T], candidate: Iterable[T], figure: Callable[[T], float]) -> tuple[T, T]:
+def median_pair(baseline: Iterable[T], candidate: Iterable[T], figure: Callable[[T], float | None]) -> tuple[T, T]:
     """The two runs whose figures have the median ratio. Separate medians of both sides could have another quotient."""
 
     def order(pair: tuple[T, T]) -> tuple[float, float]:
         theirs, ours = map(figure, pair)
+        if theirs is None or ours is None:  # Only one server has the figure, so its median run is chosen.
+            return theirs or 0, ours or 0
         return _quotient(ours, theirs), theirs
 
     pairs = sorted(zip(baseline, candidate, strict=True), key=order)
@@ -60,9 +62,14 @@ class Pairs:
     baseline: list[Any] = field(default_factory=list)
     candidate: list[Any] = field(default_factory=list)
 
-    def ratio(self, column: Column) -> Ratio:
-        """A figure of the candidate as a multiple of the baseline's."""
-        return Ratio.of(map(column.figure, self.baseline), map(column.figure, self.candidate))
+    def part(self, key: str) -> Pairs:
+        """The results of one of the loads of each run."""
+        return Pairs([run[key] for run in self.baseline], [run[key] for run in self.candidate])
+
+    def ratio(self, column: Column) -> Ratio | None:
+        """A figure of the candidate as a multiple of the baseline's; None if one of them lacks it."""
+        theirs, ours = list(map(column.figure, self.baseline)), list(map(column.figure, self.candidate))
+        return None if None in theirs + ours else Ratio.of(theirs, ours)
 
     def median(self, column: Column) -> tuple[Any, Any]:
         """The pair with the median ratio of a figure."""
@@ -73,19 +80,24 @@ Results = Mapping[Experiment, Pairs]
 
 
 def cell(column: Column, results: Iterable[Any]) -> str:
-    """A figure of each result; a dash if the generator lacks it."""
-    figures = [column.figure(result) for result in results]
-    return "-" if None in figures else " / ".join(format(figure, column.style) for figure in figures)
+    """A figure of each result; a dash for one that lacks it."""
+    figures = map(column.figure, results)
+    return " / ".join("-" if figure is None else format(figure, column.style) for figure in figures)
+
+
+def _lines(table: Table, results: Results) -> dict[str, Pairs]:
+    """The results of each row, or of each part of each row, by title."""
+    rows = {title: results[experiment] for title, experiment in table.rows.items()}
+    return {f"{title}: {key}": pairs.part(key) for title, pairs in rows.items() for key in table.parts} or rows
 
 
 def as_markdown(table: Table, results: Results) -> str:
     """Each row shows its median pair. A cell with two figures has the baseline's first."""
     rows = [[table.title, table.compared.title, "ratio", *(column.title for column in table.details)]]
-    for title, experiment in table.rows.items():
-        pairs = results[experiment]
+    for title, pairs in _lines(table, results).items():
         shown = pairs.median(table.compared)
         details = [cell(column, shown) for column in table.details]
-        rows.append([title, cell(table.compared, shown), str(pairs.ratio(table.compared)), *details])
+        rows.append([title, cell(table.compared, shown), str(pairs.ratio(table.compared) or "-"), *details])
     return markdown(list(zip(*rows, strict=True)))
 
 
@@ -105,13 +117,13 @@ def chart(tables: Sequence[Table], results: Results, names: Sequence[str], foote
             f'<text x="16" y="{y}"><tspan font-weight="bold">{escape(table.title)}:</tspan> {escape(column.title)} '
             f"({'higher' if column.is_higher_better else 'lower'} is better)</text>"
         )
-        rows = {title: results[experiment].median(column) for title, experiment in table.rows.items()}
-        highest = max(column.figure(result) for pair in rows.values() for result in pair) or 1
+        rows = {title: pairs.median(column) for title, pairs in _lines(table, results).items()}
+        highest = max(column.figure(result) or 0 for pair in rows.values() for result in pair) or 1
         for title, pair in rows.items():
             y += 8
             parts.append(f'<text x="{_BARS_X - 10}" y="{y + _BAR_HEIGHT + 4}" text-anchor="end">{escape(title)}</text>')
             for result, colour in zip(pair, _COLOURS, strict=True):
-                length = _LONGEST_BAR * column.figure(result) / highest
+                length = _LONGEST_BAR * (column.figure(result) or 0) / highest
                 parts.append(_bar(_BARS_X, y, length, colour, cell(column, [result])))
                 y += _BAR_HEIGHT
     return "\n".join(

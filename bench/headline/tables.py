@@ -6,14 +6,18 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from bench.databases import DATABASE_SERVERS
 from bench.headline.clusters import Setup
 from bench.headline.failover import CLIENTS, Failover
 from bench.headline.fleet import RollingRestart, Storm
 from bench.headline.generators import EtcdBenchmark, H2load, Load, Method
+from bench.headline.lightload import RATES, LightLoad
+from bench.headline.neighbours import NOISES, Neighbours
 from bench.headline.runs import LoadTest
 from bench.headline.slowleader import SETTLING_S, SlowLeader
+from bench.headline.storages import LOADS, Storage
 
-Experiment = LoadTest | Failover | SlowLeader | Storm | RollingRestart
+Experiment = LoadTest | Failover | SlowLeader | Storm | RollingRestart | LightLoad | Neighbours | Storage
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +25,7 @@ class Column:
     """One figure of a run."""
 
     title: str
-    figure: Callable[[Any], float | None]  # from the result of the experiment; None if its generator lacks it
+    figure: Callable[[Any], float | None]  # from the result of the experiment; None if it lacks the figure
     style: str
     is_higher_better: bool = False
 
@@ -34,6 +38,7 @@ class Table:
     rows: Mapping[str, Experiment]  # by title
     compared: Column  # This figure has a ratio, and is in the chart.
     details: Sequence[Column] = ()
+    parts: Sequence[str] = ()  # If a run has several loads, these are the keys of its result. Each gets a line.
 
     def only(self, *titles: str) -> Table:
         """The table with only these rows."""
@@ -61,6 +66,10 @@ _FAILOVERS: Final = {
 
 def _clients(count: int) -> str:
     return "1 client" if count == 1 else f"{count} clients"
+
+
+def _wait(name: str) -> Column:
+    return Column(f"p99 ms ({name})", lambda waits: waits.p99_ms[name], ".1f")
 
 
 TABLES: Final = {
@@ -160,6 +169,33 @@ TABLES: Final = {
         },
         _RATE,
         _COSTS,
+    ),
+    "light-load": Table(
+        "CPU time under a light load, without a user",
+        {"Three members": LightLoad(_OPEN)},
+        Column("share of a core", float, ".2%"),
+        parts=tuple(RATES),
+    ),
+    "fairness": Table(
+        "One member, beside a noisy client",
+        {noise: Neighbours(_SINGLE, noise) for noise in NOISES},
+        _wait("get"),
+        (_wait("put"), _wait("event"), Column("noisy requests per second", lambda waits: waits.noisy_rate, ",.0f")),
+    ),
+    "storages": Table(
+        "One member, by storage",
+        {"SQLite": Storage()}
+        | {
+            " with ".join((database.name, *options)): Storage(name, options)
+            for name, database in DATABASE_SERVERS.items()
+            for options in ((), ("--log-in-storage",))
+        },
+        Column("writes per second", lambda written: written.rate, ",.0f", is_higher_better=True),
+        (
+            Column("CPU µs", lambda written: written.cpu_us, ",.0f"),
+            Column("the database's CPU µs", lambda written: written.database_cpu_us, ",.0f"),
+        ),
+        parts=tuple(LOADS),
     ),
 }
 DEFAULT_TABLES: Final = ("reads", "outage", "errors", "zones", "writes", "follower", "single")

@@ -15,10 +15,11 @@ from bench.headline.clusters import SERVERS, Server, Setup, started_cluster
 from bench.headline.failover import CLIENTS, Failover, longest_gap_s
 from bench.headline.fleet import RollingRestart, Storm
 from bench.headline.generators import VALUE, EtcdBenchmark, H2load, Load, LoadFailed, Method, read_h2load
+from bench.headline.neighbours import Neighbours
 from bench.headline.report import Pairs, Ratio, cell
 from bench.headline.runs import LoadTest
+from bench.headline.storages import LOADS, Storage
 from bench.headline.tables import Column
-from bench.lightload import RATES
 from tests import ROOT
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.etcd.clients import benchmark_binary
@@ -62,16 +63,28 @@ class HeadlineTests(SynchronousTestCase):
 
     def test_light_load(self) -> None:
         """Each rate has a row, and reads cost both servers more than being idle."""
-        command = [sys.executable, "-m", "bench.lightload", "--seconds=2", "--pairs=1"]
+        command = [sys.executable, "-m", "bench.headline", "--tables=light-load", "--seconds=2", "--pairs=1"]
         done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
         self.assertEqual(done.returncode, 0, done.stderr)
-        rows = re.findall(r"(?m)^\| (\d+) \| ([\d.]+)% / ([\d.]+)% \| ([\d.]+) ", done.stdout)
+        rows = re.findall(r"(?m)^\| .*: (\d+) reads per second \| ([\d.]+)% / ([\d.]+)% \| ([\d.]+) ", done.stdout)
         shares = {int(rate): tuple(map(float, figures)) for rate, *figures in rows}
-        self.assertEqual(tuple(shares), RATES)
+        self.assertEqual(tuple(shares), (200, 10, 0))
         for theirs, ours, ratio in shares.values():
             self.assertApproximates(ratio, ours / theirs, 0.05)
         for side in (0, 1):
-            self.assertGreater(shares[max(RATES)][side], shares[0][side])
+            self.assertGreater(shares[200][side], shares[0][side])
+
+    def test_storages(self) -> None:
+        """An earlier release and this code run each load, and the writes reach the database server."""
+        for name in ("1.3.0", "twistedkv"):
+            results = Storage("postgresql", ("--log-in-storage",)).run(SERVERS[name], 0.5)
+            self.assertEqual(list(results), list(LOADS))
+            self.assertGreater(min(written.database_cpu_us for written in results.values()), 0)
+
+    def test_a_noisy_neighbour(self) -> None:
+        """Both clients get answers."""
+        waits = Neighbours(Setup(1), "500 puts in flight").run(SERVERS["twistedkv"], 1.0)
+        self.assertGreater(min(waits.noisy_rate, *waits.p99_ms.values()), 0)
 
     def test_a_run_is_long_enough(self) -> None:
         """A run lasts the requested time, although the generator has no time limit."""
@@ -118,6 +131,11 @@ class HeadlineTests(SynchronousTestCase):
         """The quotient of the figures in the table is its ratio. The medians of the two sides would be 200 and 300."""
         pairs = Pairs(baseline=[100, 1000, 200], candidate=[300, 2000, 220])
         self.assertEqual(cell(FIGURE, pairs.median(FIGURE)), "1000 / 2000")
+
+    def test_a_figure_that_one_server_lacks(self) -> None:
+        """The other server's median is shown, without a ratio."""
+        pairs, column = Pairs(baseline=[None] * 3, candidate=[200, 300, 100]), Column("figure", lambda run: run, "d")
+        self.assertEqual((cell(column, pairs.median(column)), pairs.ratio(column)), ("- / 200", None))
 
     def test_counts_of_zero(self) -> None:
         """If the candidate never has an error, the baseline's median is shown. The baseline may have none either."""
