@@ -52,6 +52,11 @@ PRODUCTION_TESTS := \
 # For `make dist`.
 BUILD := build/dist/bin/python -m build --quiet --outdir=dist --dependency-constraints-txt=constraints/dev.txt
 
+HEADLINE := $(PY) -m bench.headline
+BENCHMARKS := $(shell sed -n 's/^bench-\([a-z-]*\):.*/\1/p' Makefile)
+# These benchmarks also run as `make NAME`.
+UNPREFIXED := hostile instructions million takeover ten-million
+
 # What `make compiled` runs.
 TARGETS := test test-slow
 
@@ -62,7 +67,7 @@ INSTALLED := pyproject.toml constraints/dev.txt tap/twisted/plugins/twistedkv_ta
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' Makefile)
+.PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' Makefile) $(UNPREFIXED)
 
 ## Everyday targets
 
@@ -94,7 +99,7 @@ docs: .venv/.docs ## Build the manual as a site with search, in build/site. Fail
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^## / { printf "%s%s:\n", groups++ ? "\n" : "", substr($$0, 4) } \
-		/^[a-z-]*:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' Makefile
+		/^[a-z%-]*:.*## / { sub(/%/, "NAME"); printf "  make %-18s %s\n", $$1, $$2 }' Makefile
 
 ## More tests and checks
 
@@ -168,91 +173,114 @@ fuzz: .venv/.dev ## Run the property tests with new examples, and feed damaged i
 
 install-tools: .venv/.dev .venv/.protoc tools/console/node_modules ## Install what the checks and `make test` need.
 
-install-programs: helm seaweedfs consul openapi-tools etcd ## Install the programs of the next five targets into ~/.cache/twistedkv.
+install-programs: helm seaweedfs consul openapi-tools etcd ## Install etcd, Helm, SeaweedFS, Consul and other programs into ~/.cache/twistedkv. Needs Go and micromamba.
 
-etcd: .venv/.dev ## Build the releases of etcd that tests and benchmarks compare with, once. Needs Go.
+etcd: .venv/.dev
 	$(PY) -m tests.support.etcd
 
-helm: .venv/.dev ## Install Helm for the tests of the chart with micromamba, unless it is there.
+helm: .venv/.dev
 	$(PY) -m tests.support.servers.launchers.chart
 
-seaweedfs: .venv/.dev ## Install SeaweedFS, an S3 server for the tests of backups, with micromamba, unless it is there.
+seaweedfs: .venv/.dev
 	$(PY) -m tests.support.servers.launchers.s3
 
-consul: .venv/.dev ## Install Consul, Traefik and a Prometheus with Consul's discovery for the tests, with micromamba, once.
+consul: .venv/.dev
 	$(PY) -m tests.support.servers.launchers.consul
 
-openapi-tools: .venv/.dev ## Install Schemathesis and a generator of clients for the tests, once, and print their Python.
+openapi-tools: .venv/.dev
 	@$(PY) -m tests.support.openapi
 
 ## Benchmarks
 
-hostile: .venv/.dev ## Attack a member in ten ways, and measure the effect on other clients.
-	$(PY) -m bench.hostile
+# The names without a rule of their own end here.
+bench-%: ## Run one benchmark. bench/README.md lists the names.
+	@echo "There is no benchmark '$*'. bench/README.md describes these: $(BENCHMARKS)" >&2; exit 1
 
-million: .venv/.dev etcd ## Load a million keys into each storage, and etcd; a restart must take less than 15 seconds.
-	$(PY) -m bench.large --rows=million --size=1 --results=build/million.jsonl
+# All benchmarks except bench-release, which needs a BASELINE. The others still run after one has failed.
+bench:
+	$(MAKE) --jobs=1 --keep-going $(addprefix bench-,$(filter-out release,$(BENCHMARKS)))
 
-ten-million: .venv/.dev ## Start a member with ten million keys on each storage, in at most 30 seconds and 2.5 GB.
-	$(PY) -m bench.large --rows=ten-million --size=1 --results=build/ten-million.jsonl
+$(UNPREFIXED): %: bench-%
 
-takeover: .venv/.dev etcd ## Replace a stopped etcd cluster that has a million keys, in less than a minute.
-	$(PY) -m bench.takeover
-
-bench-headline: .venv/.dev etcd ## Compare latency, failover, restarts and throughput with etcd, and draw README's chart, in about an hour. Needs root.
+bench-headline: .venv/.dev etcd
 	rm -rf build/headline
-	$(PY) -m bench.headline --results=build/headline
-	$(PY) -m bench.headline --results=build/headline --pairs=3 --tables slow-leader restart
-	$(PY) -m bench.headline --results=build/headline --pairs=3 --summary --chart=docs/images/performance.svg
+	$(HEADLINE) --results=build/headline
+	$(HEADLINE) --results=build/headline --pairs=3 --tables slow-leader restart
+	$(HEADLINE) --results=build/headline --pairs=3 --summary --chart=docs/images/performance.svg
 
-bench-release: .venv/.dev etcd ## Compare the throughput of each storage and of a cluster with that of a release, such as BASELINE=1.2.0.
+bench-fleet: .venv/.dev etcd
+	$(HEADLINE) --tables storm restart --pairs=3
+
+bench-writer: .venv/.dev etcd
+	$(HEADLINE) --tables=writer
+
+bench-light-load: .venv/.dev etcd
+	$(HEADLINE) --tables=light-load --seconds=10 --pairs=3
+
+bench-fairness: .venv/.dev etcd
+	$(HEADLINE) --tables=fairness --seconds=6 --pairs=3
+
+bench-features: .venv/.dev
+	$(HEADLINE) --tables=saturated --seconds=10 --baseline=twistedkv --candidate=encryption
+	$(HEADLINE) --tables=saturated --seconds=10 --baseline=twistedkv --candidate=shipping
+	$(PY) -m bench.instructions --features
+
+bench-storages: .venv/.dev
+	$(HEADLINE) --tables=storages --seconds=2 --pairs=3 --baseline=kine
+
+bench-release: .venv/.dev etcd
 	$(PY) -m tests.support.released.program
-	$(PY) -m bench.headline --baseline=$(BASELINE) --tables=storages --seconds=2
-	$(PY) -m bench.headline --baseline=$(BASELINE) --tables follower
+	$(HEADLINE) --tables=storages --seconds=2 --baseline=$(BASELINE)
+	$(HEADLINE) --tables=follower --baseline=$(BASELINE)
 
-bench: bench-headline bench-fleet ## Compare a member with etcd, the storages with each other, and the clients with their peers. Needs root, h2load and valgrind.
-	$(PY) -m bench.headline --tables writer
-	$(PY) -m bench.headline --tables=light-load --seconds=10 --pairs=3
-	for feature in encryption shipping; do $(PY) -m bench.headline --baseline=twistedkv --candidate=$$feature \
-		--tables=saturated --seconds=10 || exit; done
+bench-loads: .venv/.dev etcd
 	$(PY) -m bench
 	$(PY) -m bench --members=3 --rows=put-50x1,range-50x1
-	$(PY) -m bench.clients
-	$(PY) -m bench.polls
-	$(PY) -m bench.headline --tables=fairness --seconds=6 --pairs=3
-	$(PY) -m bench.headline --tables=storages --baseline=kine --seconds=2 --pairs=3
-	$(PY) -m bench.instructions --features
-	-$(PY) -m bench.large --size=1 --rows=million-compaction,million-stopped --results=build/million.jsonl
 
-instructions: .venv/.dev ## Fail if a Put, a Range, a watch event or a Put in a cluster needs 3 % more instructions than recorded. Needs valgrind.
-	$(PY) -m bench.instructions
+bench-million: .venv/.dev etcd
+	$(PY) -m bench.large --rows=million --size=1 --results=build/million.jsonl
 
-bench-worst-cases: .venv/.dev ## Fail if an unusual input, a snapshot or a defragmentation blocks a member for too long.
-	$(PY) -m bench.worstcases
+bench-ten-million: .venv/.dev
+	$(PY) -m bench.large --rows=ten-million --size=1 --results=build/ten-million.jsonl
 
-bench-large: .venv/.dev etcd ## Compare large requests and stores with etcd; three members must keep their leader.
+bench-bulk: .venv/.dev etcd
+	$(PY) -m bench.large --rows=snapshot,hash,compaction,delete,v2-delete --servers=etcd,sqlite --size=1 --results=build/bulk.jsonl
+
+bench-large: .venv/.dev etcd
 	$(PY) -m bench.large
 
-bench-cluster: .venv/.dev etcd ## Send the heavy requests to three members with a million keys, on etcd and on each storage.
+bench-cluster: .venv/.dev etcd
 	$(PY) -m bench.large --rows=cluster --size=1 --results=build/cluster.jsonl
 
-bench-fleet: .venv/.dev etcd ## Compare a storm of handshakes, and a rolling restart under 3,000 clients, with etcd, in 30 minutes.
-	$(PY) -m bench.headline --tables storm restart --pairs=3
+bench-takeover: .venv/.dev etcd
+	$(PY) -m bench.takeover
 
-bench-fairness: .venv/.dev etcd ## Compare a quiet client's latency beside a noisy one with etcd, in under five minutes.
-	$(PY) -m bench.headline --tables=fairness --seconds=6 --pairs=3
-
-bench-replicas: .venv/.dev ## Measure how much work two replicas take off a leader.
-	$(PY) -m bench.replicas
-
-bench-plans: .venv/.dev etcd ## Delete 100,000 keys and bring them back, as the console does, on twistedkv and on etcd.
+bench-plans: .venv/.dev etcd
 	$(PY) -m bench.plans
 
-bench-services: .venv/.dev ## Measure DNS, registrations and templates with 10,000 instances of 500 services.
+bench-blocking: .venv/.dev consul
+	$(PY) -m bench.blocking
+
+bench-clients: .venv/.dev
+	$(PY) -m bench.clients
+
+bench-polls: .venv/.dev
+	$(PY) -m bench.polls
+
+bench-replicas: .venv/.dev
+	$(PY) -m bench.replicas
+
+bench-services: .venv/.dev
 	$(PY) -m bench.services
 
-bench-blocking: .venv/.dev consul ## Compare the CPU time of 1,000 blocking queries for keys with Consul's.
-	$(PY) -m bench.blocking
+bench-hostile: .venv/.dev
+	$(PY) -m bench.hostile
+
+bench-worst-cases: .venv/.dev
+	$(PY) -m bench.worstcases
+
+bench-instructions: .venv/.dev
+	$(PY) -m bench.instructions
 
 ## Generated files and packages
 
