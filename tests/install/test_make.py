@@ -1,6 +1,7 @@
 """``make`` finds a Python and gets pip on a new machine, or names the command that installs what is missing."""
 
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -137,6 +138,15 @@ class InterpreterTests(MachineCase):
 
     def test_help_needs_no_python(self):
         self.assertIn("make serve", self.call("make"))
+
+    def test_help_has_one_rule_for_benchmarks(self):
+        self.assertEqual(re.findall(r"make (bench\S*)", self.call("make")), ["bench-NAME"])
+
+    def test_unknown_benchmark(self):
+        """The error has the names that bench/README.md lists."""
+        described = re.findall(r"(?m)^\| `([a-z-]+)` \|", (ROOT / "bench/README.md").read_text())
+        names = re.search("no benchmark 'missing'.*: (.*)", self.call("make", "bench-missing", status=2))[1]
+        self.assertEqual(sorted(names.split()), sorted(described))
 
 
 class PipTests(MachineCase):
