@@ -59,6 +59,7 @@ nav:
       - Commands: docs/reference/commands.md
       - Server options: docs/configuration.md
       - Python API: docs/reference/python.md
+      - Typed settings: docs/reference/typed-settings.md
       - HTTP endpoints: docs/reference/http.md
       - Service discovery in detail: docs/reference/discovery.md
       - Consul's API: docs/reference/consul.md

@@ -1,4 +1,17 @@
-"""A Twisted reactor for programs that run on asyncio, and the choice between it and the program's own."""
+"""A Twisted reactor for programs that run on asyncio, and the choice between it and the program's own.
+
+``BlockingClient`` has one loop for the process: in a thread (``loopthread.py``), or in a greenlet if gevent has patched
+threads (``greenlets.py``). A call of ``Client`` runs in the loop of the first case that applies:
+
+1. In asgiref's ``async_to_sync``: the loop that awaits it (``awaitable.py``).
+2. In the reactor's thread: the reactor. In a running asyncio loop: that loop.
+3. If the client was created in a loop that is still open: that loop, now or when it next runs.
+4. In the main thread or the client's creator, before any loop runs: the reactor, with an error if it does not start.
+5. For ``close`` and the end of a block: the only loop that has used the client, or of several, the one that awaits it.
+6. For a new request: none. It raises a ``RuntimeError`` that names ``BlockingClient``.
+
+A client with ``reactor=`` always uses that reactor, and the last two cases apply to its other threads.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,13 @@
-"""The memory limit of this process, the sizes that follow from it, and how much memory is left."""
+"""The memory limit of this process, the sizes that follow from it, and how much memory is left.
+
+Under a limit of 256 MiB, the buffers that docs/limits.md does not list have these sizes in MiB. They grow in proportion
+up to a limit of 2 GiB.
+
+- 8 each: entries that are not applied, appends in flight to two followers, changes that watches lack, and batches that
+  a database's standby may lack.
+- 16: small reads. 32 each: large reads other than the largest, and views of streamed ranges.
+- 64 each: unread events, and the entries for a member that gets a snapshot.
+"""
 
 from __future__ import annotations
 

@@ -266,7 +266,13 @@ class Lock(Contender):
 
     @returns_deferred
     async def _release_for(self, caller: LockCaller) -> None:
-        """DESIGN.md has the table of these cases."""
+        """Release the lock, also if another thread or task has acquired it, with these exceptions.
+
+        A caller has *lost* if its last ``acquire`` failed after the holder's began. It is refused if the holder is in a
+        ``with`` block, if it is handling a ``TimeoutError``, or if the holder still runs and neither is in a pool.
+        Otherwise the lock may have been handed over, so it is released with a warning. A block is also protected if a
+        task that it has started has lost. A running holder's block is not ended by a caller from outside of it.
+        """
         held = self._acquisition if self._was_used else self._local_owner
         failure = self._failures.pop(caller.context, None)
         if held and held.caller.context is not caller.context:

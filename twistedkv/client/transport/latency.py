@@ -2,7 +2,11 @@
 
 Slow calls only start a comparison, because their cause may be the request, the leader or the client's network. The
 comparison asks several servers at the same moments for a linearizable member list. That needs no access to keys, and a
-server answers it only if it reaches the leader and has caught up.
+server answers it only if it reaches the leader and has caught up. It stops early if the channel's own server is fast,
+or if no other is clearly ahead, so three equally slow servers cost three requests and three connections.
+
+After a move, a lease follows at its next renewal, and a watch when the old server confirms that it has sent all events.
+For a few seconds, serializable ranges are made linearizable, so that they do not go back in time.
 """
 
 from __future__ import annotations

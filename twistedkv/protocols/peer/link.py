@@ -1,5 +1,13 @@
 """All connections with one other member: four streams, the posts that replace them, snapshots and requests.
 
+The append stream carries appends and proposals, each snapshot has its own connection, and the message stream carries
+the rest. It also replaces an append stream that reconnects. So any other message may overtake a proposal. That is safe:
+
+- A read must only see acknowledged writes, and the leader already has those.
+- A renewal or TTL query can only overtake a grant or revocation that is not acknowledged, so either order is valid.
+- After a vote or a leadership transfer, a bound proposal of the earlier term is dropped. Only the committed log decides
+  whether it is proposed again.
+
 Source: etcd ``server/etcdserver/api/rafthttp/peer.go``.
 """
 

@@ -10,6 +10,9 @@ renewal is safe until T + extension. After that, for example because the process
 (etcd-io/etcd#20813, #20418).
 
 The former leader may still renew leases after the new one has begun, so no renewal may shorten an extended deadline.
+It also misses what the new one does. So a leader calls a lease expired or unknown only after a linearizable read, and a
+renewal waits until the lease's checkpoint is cleared. It may still renew a revoked lease, and show its former keys: no
+lease protects its holder from a revocation.
 
 A leader that has not run for an election timeout could not read the renewals that were sent meanwhile. So it restarts
 the leases as a new leader does, but each only once between two of its renewals. The deadlines are on a clock that omits

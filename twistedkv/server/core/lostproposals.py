@@ -2,9 +2,15 @@
 
 When a leader's first entry is applied, so is every entry of an earlier term that will ever be committed. A request that
 was bound to an earlier term and has no answer by then is lost for certain, so it can be proposed again. DESIGN.md has
-the argument.
+the argument. Alarms are repeated, and so are administrative calls that ignore cancellation. These requests are not:
 
-Any other request without an answer is probably lost. Its client gets an error, without waiting for the timeout. After a
+- One from before the member installed a snapshot, which may contain it.
+- A membership change, which was checked against the members and their health before the failure.
+- One that only a leader may make: an old expiry would revoke a lease that the new leader has renewed.
+- One whose client has cancelled it or disconnected, and may have written a newer value through another member.
+- One that went to a leader without ``bound-proposals``, as a ``MsgProp``, which is valid in any term.
+
+Such a request without an answer is probably lost. Its client gets an error, without waiting for the timeout. After a
 leadership transfer, the error comes later, because the former leader may still pass the request on; see
 :mod:`twistedkv.server.core.forwarded`.
 """

@@ -10,7 +10,9 @@ needs the room. Small reads have memory of their own, so that they never wait fo
 
 A single read may be larger than any of these limits, so each applies to the sum without the largest item. Only the
 memory limit of the process restricts a single read, and never by an estimate: a read is refused if its counted response
-exceeds the free memory, or ended if the memory runs out while it runs.
+exceeds the free memory, or ended if the memory runs out while it runs. The estimate does not know old values, so a read
+that exceeds it by a sixteenth of the limit is counted then, and starts again. The free memory is also measured between
+slices, because no count shows what sorting or other requests need.
 
 Memory is reserved by an estimate. A v2 listing that turns out larger waits again for the rest. The keys of a lease are
 estimated by those that the member knows, so a follower that is behind may reserve too little. Some reads reserve

@@ -1,4 +1,4 @@
-"""The cases of DESIGN.md, the measurement of round trips, and the waits. The simulation tests them together."""
+"""The choice of a leader, the measurement of round trips, and the waits. The simulation tests them together."""
 
 from __future__ import annotations
 
