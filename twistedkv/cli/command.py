@@ -332,8 +332,7 @@ def prepare_long_run(*modules: str, draws: bool = False) -> None:
     """
     from twistedkv.lateimports import import_ahead
 
-    for_completion = ("twistedkv.cli.keyspace.listing", "twistedkv.cli.keyspace.scan")
-    import_ahead(*modules, without=for_completion if draws else (*for_completion, "rich"))
+    import_ahead(*modules, without=() if draws else ("rich",))
 
 
 def current_settings() -> GlobalSettings:

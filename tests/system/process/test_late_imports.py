@@ -1,4 +1,7 @@
-"""A long-running process needs none of the package's files after its start, because an upgrade replaces them."""
+"""A long-running process needs none of the package's files after its start, because an upgrade replaces them.
+
+If a test reports a missing module, add it to ``LATE_IMPORTS`` in ``twistedkv/lateimports.py``.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +11,13 @@ import shutil
 import subprocess
 import sys
 from functools import cache
+from importlib.util import find_spec
 from pathlib import Path
 
 from tests import ROOT
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
+from twistedkv.lateimports import LATE_IMPORTS
 
 # Ends the process after its early imports, and prints its modules.
 _UNTIL_IMPORTED = """
@@ -65,6 +70,13 @@ def _source_of(module: str) -> Path | None:
     return next(filter(Path.exists, (path.with_suffix(".py"), path / "__init__.py")), None)
 
 
+def _is_module(name: str) -> bool:
+    try:
+        return name == "twisted.internet.reactor" or find_spec(name) is not None
+    except ModuleNotFoundError:  # Its parent is not a package.
+        return False
+
+
 @cache
 def _imported_by_functions(module: str) -> set[str]:
     source = _source_of(module).read_text()
@@ -77,7 +89,7 @@ def _imported_by_functions(module: str) -> set[str]:
                 if isinstance(node, ast.Import):
                     found |= {alias.name for alias in node.names}
                 elif isinstance(node, ast.ImportFrom):
-                    found |= {node.module, *filter(_source_of, (f"{node.module}.{name.name}" for name in node.names))}
+                    found |= {node.module, *filter(_is_module, (f"{node.module}.{name.name}" for name in node.names))}
     return found
 
 
@@ -121,6 +133,21 @@ class LateImportTests(CommandCase):
         unused = ("server.bootstrap.dns", "server.bootstrap.token", "config.goyaml", "client.client")
         self.assertEqual(_still_missing(loaded) - {f"twistedkv.{name}" for name in unused}, set())
 
+    def test_member_with_other_storages(self) -> None:
+        """No late import is covered only because an optional feature happens to load the same module."""
+        unused = ("server.bootstrap.dns", "server.bootstrap.token", "config.goyaml", "client.client")
+        unused += ("app.member.console", "console.", "app.restore.verifyworker")
+        unneeded = (*(f"twistedkv.{name}" for name in unused), "boto", "jwt", "yaml")
+        for option in ("", "--storage=memory:", "--storage=mysql://kv@127.0.0.1/kv"):
+            missing = _still_missing(self.loaded("app", option))
+            self.assertEqual({name for name in missing if not name.startswith(unneeded)}, set(), option)
+
+    def test_list_is_current(self) -> None:
+        """Each listed import is one that a function of that module has."""
+        for importer, names in LATE_IMPORTS.items():
+            listed = {re.sub(r"^\.", "twistedkv.", name) for name in names.split()}
+            self.assertEqual(listed - _imported_by_functions(f"twistedkv{importer}"), set(), importer)
+
     def test_unused_features(self) -> None:
         """Features that are off take no memory, and a missing driver is left for the storage to report."""
         loaded = self.loaded("app", "--storage=mysql://kv@127.0.0.1/kv", lacking="pymysql")
@@ -135,7 +162,7 @@ class LateImportTests(CommandCase):
         self.assertIn('"openapi"', self.tkv("curl", "--fail", "/openapi.json"))
 
     def test_loading_by_name(self) -> None:
-        """Only import statements are found automatically, so each other way to load a file needs a reason."""
+        """These tests find only import statements, so each other way to load a file needs a reason."""
         package, loads = (
             ROOT / "twistedkv",
             re.compile(r"import_module|__import__|__file__|importlib.resources|pkgutil"),

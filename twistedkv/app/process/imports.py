@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from twisted.logger import Logger
+
 from twistedkv.config.options import Config
 from twistedkv.lateimports import import_ahead
+
+_log = Logger()
 
 
 def import_for_member(config: Config) -> None:
@@ -17,9 +21,6 @@ def import_for_member(config: Config) -> None:
         "jwt": config.auth_token.startswith("jwt"),
         "twistedkv.app.member.console twistedkv.console.sessions twistedkv.console.site": config.enable_ui,
         "twistedkv.app.restore.verifyworker": config.backup_dir,
-        "yaml": config.enable_ui,
-        "twistedkv.config.goyaml": False,  # The configuration has been read.
-        "twistedkv.client.client": False,  # Only an embedded member offers a client.
         "twistedkv.server.bootstrap.dns": config.discovery_srv,
         "twistedkv.server.bootstrap.token": config.discovery_token,
     }
@@ -27,4 +28,5 @@ def import_for_member(config: Config) -> None:
     modules = ["boto3.s3.inject"] if uses_s3 else []
     if plugin := BUILT_IN.get(config.storage.partition(":")[0].lower()):
         modules.append(plugin.partition(":")[0])
-    import_ahead(*modules, without=" ".join(names for names, needed in is_needed.items() if not needed).split())
+    without = " ".join(names for names, needed in is_needed.items() if not needed).split()
+    import_ahead(*modules, without=without, warn=lambda text: _log.warn("{text}", text=text))
