@@ -19,8 +19,8 @@ from tests.simulation.slowness import SLOWNESS, move_away
 from twistedkv.errors import KVError, OldAuthRevisionError
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, PUT
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest
+from twistedkv.server.leadership.backoff import FIRST_RETRY_S
 from twistedkv.server.leadership.links import INTERVAL_S
-from twistedkv.server.leadership.monitor import FIRST_RETRY_S
 
 LASTS_S = 14.0
 SLOWNESS_LASTS_S = 50.0  # This is long enough for two moves of leadership.

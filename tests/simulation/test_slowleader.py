@@ -78,7 +78,7 @@ class SlowLeaderTests(NearCase):
             connection, (separated, third) = world.connect("follower"), followers(world)
             move_away(third)
             await move_leader(world, leader)
-            leader.member.metrics.defragmenting = 1
+            leader.member.state.database.count_defragmentation(1)
             firewall(world, leader, [separated])
             self.assertEqual((await moves_in(world, AIM_S), third.leads), (1, True))
             await connection.ask(methods.PUT, pb.PutRequest(key=b"k"), 0.3)
@@ -159,7 +159,7 @@ class StayingLeaderTests(NearCase):
             member = leader.member
             starve(leader)
             for change in (
-                (member.metrics, "defragmenting", 1),
+                (member.state.database, "defragmentations", 1),
                 (member.state.sweeper, "is_running", True),
                 (member.leadership, "_queued_handshakes", lambda: 1000),
             ):

@@ -37,6 +37,7 @@ from twistedkv.server.core.replication import Replicator
 from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.core.writequeues import WriteQueues
 from twistedkv.server.ids import RequestIds, owner_records
+from twistedkv.server.leadership.exchange import ReportExchange
 from twistedkv.server.leadership.monitor import LeaderMonitor
 from twistedkv.server.lease.builder import build_leases
 from twistedkv.server.member import Member
@@ -200,7 +201,18 @@ def build_member(
     # Renews leases and reports their TTL, on the leader or by forwarding to it.
     leases = build_leases(host, lifecycle, wal.node, cluster, requests, events, apply_queue)
     # Measures the round trips between the voters, and transfers leadership if this member is a slow leader.
-    leadership = LeaderMonitor(host, lifecycle, state, wal, cluster)
+    leadership = LeaderMonitor(
+        exchange=ReportExchange(host, state, wal, cluster.peers),
+        node=wal.node,
+        writer=wal.writer,
+        peers=cluster.peers,
+        metrics=host.metrics,
+        known_versions=cluster.release.others.known,
+        is_enabled=lambda: host.config.auto_leader_transfer,
+        is_in_maintenance=state.is_in_maintenance,
+        wake=lifecycle.wake,
+        monotonic_s=host.monotonic_s,
+    )
     cluster.replication.route(MessageType.VOTER_REPORT, leadership.exchange.received)
     stop_observing = events.observe_leader(leadership.leader_changed)
     lifecycle.at_end += [

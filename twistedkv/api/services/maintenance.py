@@ -215,9 +215,8 @@ class MaintenanceService:
 
     async def _defragment(self, call: Call) -> bytes:
         """Free unused space in small steps, so that writes can continue in between."""
-        metrics = self.metrics
         began_s = self.clock.seconds()
-        metrics.defragmenting += 1
+        self.database.count_defragmentation(1)
         try:
             await self._defragment_in_steps(call)
             # Otherwise the old size could raise the alarm NOSPACE again, right after the client has disarmed it.
@@ -227,8 +226,8 @@ class MaintenanceService:
         except BackendError as error:  # Only the operator may defragment, and needs to know what prevents it.
             raise RPCError(Code.UNKNOWN, str(error)) from error
         finally:
-            metrics.defragmenting -= 1
-        metrics.backend_defrag.observe(self.clock.seconds() - began_s)
+            self.database.count_defragmentation(-1)
+        self.metrics.backend_defrag.observe(self.clock.seconds() - began_s)
         return b""
 
     async def _defragment_in_steps(self, call: Call) -> None:

@@ -12,6 +12,7 @@ from twistedkv.pb.leadership_pb2 import LeaderMove, VoterReport
 
 WAITS_S: Final = (120, 480, 1800, 7200, 21600)  # The wait after the first automatic move, after the second, and so on.
 RESET_S: Final = 21600  # This long after the end of a wait, the next move counts as the first again.
+FIRST_RETRY_S: Final = 20  # The wait after a first attempt that has failed, as it may if packets are lost.
 
 
 class MoveBackoff:
@@ -28,6 +29,14 @@ class MoveBackoff:
         self.last = move
         if steps:
             self.until_s = now_s + WAITS_S[move.backoff - 1]
+
+    def failed(self, move: LeaderMove, now_s: float, *, has_timed_out: bool = False) -> None:
+        """Allow an early retry if ``move`` was a first automatic attempt.
+
+        After a timeout, the short wait begins anew. If another member has won the election, the wait never gets longer.
+        """
+        if move.backoff == 1 and not move.is_manual:
+            self.until_s = now_s + FIRST_RETRY_S if has_timed_out else min(self.until_s, now_s + FIRST_RETRY_S)
 
     def learn(self, report: VoterReport, now_s: float) -> bool:
         """Adopt the move in another voter's report if it is newer. Returns whether it was."""

@@ -27,17 +27,12 @@ _log = Logger()
 
 @dataclass(eq=False)
 class ReportExchange:
-    """Keeps :attr:`links` and :attr:`backoff` up to date, while this member serves clients.
-
-    Args:
-        on_interval: called at least once per :data:`INTERVAL_S`, after the reports were sent.
-    """
+    """Keeps :attr:`links` and :attr:`backoff` up to date, while this member serves clients."""
 
     host: HostEnvironment
     state: MemberState
     wal: MemberWAL
     peers: PeerTransport
-    on_interval: Callable[[], None]
 
     def __post_init__(self) -> None:
         self._node = self.wal.node
@@ -47,8 +42,9 @@ class ReportExchange:
         self._timer: IDelayedCall | None = None
         self._can_lead = False
 
-    def start(self) -> None:
-        """Send the first reports."""
+    def start(self, on_interval: Callable[[], None]) -> None:
+        """Send the first reports. ``on_interval`` is called at least once per :data:`INTERVAL_S`, after the reports."""
+        self._on_interval = on_interval
         self._run_interval()
 
     def stop(self) -> None:
@@ -106,7 +102,7 @@ class ReportExchange:
         if self.links.by_id:
             self._can_lead = self._is_healthy()
             self.send([voter for voter, link in self.links.by_id.items() if link.is_due(now_s)])
-            self.on_interval()
+            self._on_interval()
 
     def _is_healthy(self) -> bool:
         applier = self.state.applier

@@ -89,6 +89,7 @@ class MemberDatabase:
         self._must_drop_last_value = self.keyring is not None
         self.open_reads = 0  # The number of database reads that are queued or running.
         self.open_copies: set[object] = set()  # The snapshots and backups that are being created or sent.
+        self.defragmentations = 0  # The number of defragmentations in progress.
         self._calls = 0  # See MAX_CALLS.
         self.size_bytes = 0  # The size at the last measurement.
         self._is_measuring = False
@@ -243,6 +244,11 @@ class MemberDatabase:
             self._heard_s = self.clock.seconds()
         return self.worker.run(self.backend.size).addBoth(ended)
 
+    def count_defragmentation(self, change: int) -> None:
+        """Record that a defragmentation has begun (1) or ended (-1)."""
+        self.defragmentations += change
+        self.metrics.defragmenting += change
+
     def make_durable(self) -> Deferred[None]:
         """Fires when everything applied so far is written to the database and synced."""
         self.record_applied()
@@ -366,3 +372,7 @@ class MemberState:
     database: MemberDatabase
     sweeper: CompactionSweeper
     wall_s: Callable[[], float]  # The time of day in seconds since 1970.
+
+    def is_in_maintenance(self) -> bool:
+        """Whether a snapshot, a backup, a compaction or a defragmentation is in progress."""
+        return bool(self.database.open_copies or self.sweeper.is_running or self.database.defragmentations)

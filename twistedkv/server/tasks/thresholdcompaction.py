@@ -137,7 +137,7 @@ class ThresholdCompaction(PeriodicTask):
         is_needed = compacted > 0 and self._quota.estimated_bytes >= self._threshold_bytes
         if is_needed and not self._database.is_remote and self._defragmenting_since_s is None:
             self._defragmenting_since_s = self._clock.seconds()
-            self._member.host.metrics.defragmenting += 1
+            self._database.count_defragmentation(1)
 
     async def _compact(self, revision: int, second: int, used_bytes: int) -> None:
         request = InternalRaftRequest(compaction=CompactionRequest(revision=revision))
@@ -165,7 +165,7 @@ class ThresholdCompaction(PeriodicTask):
             finally:
                 if has_ended:
                     self._defragmenting_since_s = None
-                    metrics.defragmenting -= 1
+                    self._database.count_defragmentation(-1)
             if has_ended:
                 metrics.backend_defrag.observe(self._clock.seconds() - began_s)
                 await self._measure()

@@ -7,7 +7,7 @@ from math import inf
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.pb.leadership_pb2 import LeaderMove, RoundTrip, VoterReport
-from twistedkv.server.leadership.backoff import RESET_S, MoveBackoff
+from twistedkv.server.leadership.backoff import FIRST_RETRY_S, RESET_S, MoveBackoff
 from twistedkv.server.leadership.links import WINDOW_S, VoterLink, VoterLinks
 from twistedkv.server.leadership.policy import Rating, better_leaders
 
@@ -92,3 +92,18 @@ class MoveWaitTests(SynchronousTestCase):
             backoff.record(LeaderMove(is_manual=True), 0, now_s)
             minutes.append((backoff.until_s - now_s) / 60)
         self.assertEqual(minutes, [2, 8, 30, 120, 360, 360, 2])
+
+    def test_only_a_first_automatic_attempt_is_retried_early(self):
+        for steps, is_manual, until_s in ((1, False, 5 + FIRST_RETRY_S), (2, False, 480), (1, True, 120)):
+            backoff = MoveBackoff(0)
+            backoff.record(LeaderMove(is_manual=is_manual), steps, 0)
+            backoff.failed(backoff.last, 5)
+            self.assertEqual(backoff.until_s, until_s)
+
+    def test_only_a_timeout_can_extend_the_wait(self):
+        backoff = MoveBackoff(0)
+        backoff.record(LeaderMove(), 1, 0)
+        backoff.failed(backoff.last, 110)
+        self.assertEqual(backoff.until_s, 120)
+        backoff.failed(backoff.last, 110, has_timed_out=True)
+        self.assertEqual(backoff.until_s, 110 + FIRST_RETRY_S)
