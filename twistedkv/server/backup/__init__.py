@@ -6,8 +6,8 @@ From the bottom up:
   and encrypts them. ``retention`` decides which ones to delete, and ``segments`` is the format of the log segments.
 - ``windows`` finds what can be restored, ``restoreplan`` the objects for one restore point, and ``replay`` rebuilds it.
 - ``location`` and ``manual`` save and read the snapshots that commands name.
-- ``automatic`` and ``shipper`` are two tasks of a member with ``--backup-dir``. ``backlog`` has the changes that
-  wait to be shipped.
+- ``automatic`` and ``shipper`` are two tasks of a member with ``--backup-dir``. ``schedule`` decides when a
+  backup is due, and ``backlog`` has the changes that wait to be shipped.
 - ``trust`` is a third task, and the format in which it stores the CA and the revocations.
 
 The tasks and the backlog run on the reactor's thread. Whatever uses a backup store blocks, so the tasks call it on

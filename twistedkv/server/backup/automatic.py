@@ -1,10 +1,7 @@
 """Automatic backups (``--backup-dir``).
 
-Time is divided into intervals, such as the hours of a day, and each directory gets one backup in each interval. All
-members may have the same options. They take turns, the leader last, and a member writes a backup only if the directory
-has none for the current interval. So members that share a directory write one backup together, whichever of them is
-down or cannot reach it, and members with directories of their own write one each. Only backups of the cluster's own
-series count; see :mod:`twistedkv.server.backup.names`. A bucket is treated like a directory.
+:mod:`.schedule` decides when a member writes one. Only backups of the cluster's own series count; see
+:mod:`twistedkv.server.backup.names`. A bucket is treated like a directory.
 
 The state is first copied to a temporary file in the data directory, like a snapshot for a client. Another thread then
 copies that to the backup directory. So a slow or hanging file system there neither delays the member nor keeps it from
@@ -17,7 +14,6 @@ is good. A member's metrics describe the newest backup in its directory, whichev
 from __future__ import annotations
 
 import hashlib
-import math
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -35,7 +31,8 @@ from twistedkv.errors import KVError
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.backup.archive import BackupArchive
-from twistedkv.server.backup.names import Backup, BaseSnapshot, PendingSnapshot, SeriesLink, positions_of
+from twistedkv.server.backup.names import Backup, BaseSnapshot, PendingSnapshot, SeriesLink
+from twistedkv.server.backup.schedule import BackupSchedule
 from twistedkv.server.backup.segments import write_link
 from twistedkv.server.backup.store import PART_BYTES, BackupError, DirectoryStore, explained
 from twistedkv.server.backup.windows import recovery_windows
@@ -54,8 +51,6 @@ CHECKS_PER_INTERVAL: Final = 20
 MAX_CHECK_S: Final = 60.0  # The longest time between two checks of the directory.
 RETRIES_PER_INTERVAL: Final = 10
 MAX_RETRY_S: Final = 600.0
-# A backup counts for the interval of its date only for this many intervals after it has appeared.
-NEW_INTERVALS: Final = 2
 HANGS_S: Final = 600.0  # A backup that takes longer than this is logged as hanging.
 PAUSE_S: Final = 0.02  # The pause between two steps of copying, which take about 10 ms each.
 
@@ -110,11 +105,10 @@ class AutoBackup(PeriodicTask, Collector):
 
     def __post_init__(self) -> None:
         super().__init__(self.clock, min(self.every_s / CHECKS_PER_INTERVAL, MAX_CHECK_S))
+        self._schedule = BackupSchedule(self.every_s)
         self._started_s = 0.0
         self._has_listed = False  # Whether the backup store could be read since the start.
         self._linked_series = ""  # The last series whose links this process has written.
-        # When each backup was first listed, by the reactor's clock.
-        self._appeared_s: dict[Backup, float] | None = None
         self._has_reported_hang = False  # Whether the current check has been reported as hanging.
         self._gap_checks_wanted = 0  # The number of calls of check_changes().
         self._gap_checks_done = 0  # How many of those calls a finished check has dealt with.
@@ -168,7 +162,7 @@ class AutoBackup(PeriodicTask, Collector):
         now_s = self.wall_s()
         listing = await self.worker.run(self._list, series, now_s)
         self._newest = listing.newest
-        is_due = self._is_due(listing, now_s)
+        is_due = self._schedule.is_due(listing.backups, listing.bases, now_s, self.clock.seconds())
         if listing.backups:  # The member that wrote the backups may not know all parents of the series.
             await self._link_to_parents(series)
         gap_checks = self._gap_checks_wanted  # Later calls are left to the next check.
@@ -231,44 +225,12 @@ class AutoBackup(PeriodicTask, Collector):
             await self.worker.run(write_link, self.archive, series, link)
         self._linked_series = series
 
-    def _is_due(self, listing: _Listing, now_s: float) -> bool:
-        """Whether the current interval still lacks a backup on which log segments can be replayed.
-
-        A date in this interval is not enough: the backup may be from a time when a clock was ahead, or from before this
-        clock was set back. It must also have appeared lately, or have been the newest one at the member's start.
-        """
-        # A member of an earlier release writes no base, and may be the first to write in every interval.
-        positions = {backup: at for backup, at in positions_of(listing.backups, listing.bases).items() if at.last}
-        seen_s = self.clock.seconds()
-        if self._appeared_s is None:
-            newest = max((position.last for position in positions.values()), default=0)
-            self._appeared_s = {backup: -math.inf for backup, at in positions.items() if at.last < newest}
-        self._appeared_s = {backup: self._appeared_s.get(backup, seen_s) for backup in positions}
-        for backup, appeared_s in self._appeared_s.items():
-            is_new = seen_s - appeared_s < NEW_INTERVALS * self.every_s
-            if is_new and self._interval_of(backup.taken_s) == self._interval_of(now_s):
-                return False
-        return True
-
-    def _interval_of(self, time_s: float) -> float:
-        """The number of the interval that has this time of day."""
-        return time_s // self.every_s
-
     def _lacks_wanted_key(self) -> bool:
         return self._wanted_key is not None and self._wanted_key != self._written_key
 
     def _has_turn(self) -> bool:
-        """Whether it is this member's turn, because the members before it have had enough time to write a backup.
-
-        All turns begin in the first half of an interval. The leader is last, and the others are in the order of their
-        IDs.
-        """
-        me = self.cluster.member_id
-        line = sorted({me, *self.cluster.membership.members}, key=lambda member: (member == self.node.leader, member))
-        turn_s = self.every_s / 2 * line.index(me) / len(line)
-        in_interval_s = self.wall_s() % self.every_s
-        running_s = self.clock.seconds() - self._started_s  # Members that start together take turns, too.
-        return min(in_interval_s, running_s) >= turn_s
+        members, running_s = self.cluster.membership.members, self.clock.seconds() - self._started_s
+        return self._schedule.has_turn(self.cluster.member_id, members, self.node.leader, self.wall_s(), running_s)
 
     # --- writing a backup --------------------------------------------------------------------------------
 
@@ -345,8 +307,9 @@ class AutoBackup(PeriodicTask, Collector):
         return _Listing(own, self.archive.bases(series), self._newest_of(own, now_s))
 
     def _newest_of(self, backups: list[Backup], now_s: float) -> _Stored | None:
+        interval_of = self._schedule.interval_of
         for backup in reversed(backups):
-            if self._interval_of(backup.taken_s) > self._interval_of(now_s):  # A clock was wrong, or is wrong now.
+            if interval_of(backup.taken_s) > interval_of(now_s):  # A clock was wrong, or is wrong now.
                 continue
             size_bytes = self.archive.store.size(backup.name)
             if size_bytes is not None:  # The size is None if another member has just deleted the backup.
