@@ -28,7 +28,6 @@ LATE_IMPORTS: Final = {
     ".app.repair.integrity": ".storage.sql.checks.tables",
     ".app.service": ".app.member.assembly .app.member.client .client.transport.channel",
     ".cli.admin.certs": ".app.pki.files.directory .app.pki.files.issuing .app.pki.files.signing",
-    ".cli.admin.clustercerts": ".admin.users.creation .admin.users.teams .cli.connections.invitation .config.types",
     ".cli.arguments": ".plurals",
     ".cli.command": ".gocompat.forms difflib unicodedata",
     ".cli.connections.target": ".cli.files .cli.terminal",

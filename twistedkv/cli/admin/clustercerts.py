@@ -1,25 +1,19 @@
-"""The commands for the certificates that a cluster manages itself: invitations, and the online part of ``certs``."""
+"""The online part of ``certs``: lists, revokes and renews the certificates of a cluster, and rotates its CA."""
 
 from __future__ import annotations
 
-import re
-import shlex
 import sys
-import sysconfig
-from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, astuple, dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 import click
 
-from twistedkv.admin.users.invitations import is_only_local, issue_invitation
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.connections.target import CommandTarget
-from twistedkv.cli.encoding import permission_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.options import Duration, UserPath
 from twistedkv.cli.output import show
@@ -27,23 +21,18 @@ from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import live, show_table
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import Code, KVError
-from twistedkv.files import layout
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb import methods
-from twistedkv.pb.diagnosis_pb2 import InspectRequest
 from twistedkv.pb.methods import Method, Q, R
-from twistedkv.protocols.tls.spiffe import SCHEME
 
 if TYPE_CHECKING:  # slow to import
-    from twistedkv.admin.users.creation import NewUser
     from twistedkv.client.transport.channel import Channel
 
 # The timeout is long, because the first certificate command and each revocation wait for all members.
 _TIMEOUT_S: Final = 30.0
 _POLL_S: Final = 0.5
 _MAX_NAMES: Final = 20
-_SECRET_NAME: Final = re.compile(r"(?!.{254})[a-z0-9]+(?:(?:-+|\.)[a-z0-9]+)*")  # a DNS subdomain name
 _STAGES: Final = {
     pb.TRUSTING: "Step 1 of 3: the members get the new CA.",
     pb.CLIENTS: "Step 2 of 3: the clients get the new CA, and certificates from it.",
@@ -76,12 +65,13 @@ class _Row:
 
 
 async def _ask(channel: Channel, method: Method[Q, R], request: Q) -> R:
-    with _explaining_etcd():
+    with explaining_etcd():
         return await channel.unary(method, request, max(channel.timeout_s, _TIMEOUT_S))
 
 
 @contextmanager
-def _explaining_etcd() -> Iterator[None]:
+def explaining_etcd() -> Iterator[None]:
+    """Explain the error of a server that does not manage certificates."""
     try:
         yield
     except KVError as error:
@@ -91,184 +81,9 @@ def _explaining_etcd() -> Iterator[None]:
         raise
 
 
-def _say(text: str) -> None:
+def say(text: str) -> None:
+    """Print a line to standard error."""
     click.echo(text, err=True)
-
-
-async def create_invitation(channel: Channel, request: pb.InviteRequest) -> pb.Invitation:
-    """Have the cluster issue an invitation, or explain that it runs etcd."""
-    with _explaining_etcd():
-        return await issue_invitation(channel, request)
-
-
-class JoinInstructions(NamedTuple):
-    """How to start a new member like the existing ones."""
-
-    note: str = ""  # What the administrator has to do first, or to add to the command.
-    command: tuple[str, ...] = ("twistedkv",)  # The words before --join.
-
-
-async def join_instructions(channel: Channel, name: str) -> JoinInstructions:
-    """Ask a member which of its options the new member ``name`` needs too."""
-    try:
-        member = await channel.unary(methods.INSPECT, InspectRequest(skips_links=True))
-    except KVError:  # etcd does not have this call.
-        return JoinInstructions()
-    # An earlier release does not report `common_options`.
-    options = list(member.common_options) or (["--encryption-key-file"] if member.key else [])
-    if not options:
-        return JoinInstructions()
-    if f"--config-file={layout.CONFIG_FILE}" in options:
-        return _instructions_for_setup(has_database_server="--storage" in options)
-    notes = {
-        "--encryption-key-file": f"a copy of the other members' file, with the key {member.key}",
-        "--encryption-key-command": f"it has to print the key {member.key}",
-        "--auth-token": "with copies of the other members' JWT keys",
-    }
-    lines = [f"  {option} ({notes[option]})" if option in notes else f"  {option}" for option in options]
-    first = f"{name} does not inherit these options, so add them, with the files that they name:"
-    return JoinInstructions("\n".join([first, *lines]))
-
-
-def _instructions_for_setup(*, has_database_server: bool) -> JoinInstructions:
-    """Return the instructions for a cluster that was installed with ``tkv setup``.
-
-    The new machine probably has twistedkv at the same path as this member, or else at the path that the manual uses.
-    """
-    shared, here = layout.SHARED_DIRECTORY, Path(sysconfig.get_path("scripts"), "tkv")
-    tar = f"sudo tar -C {shared.parent}"
-    lines = [
-        f"First copy {shared}, which has the options and the encryption key, from a member to the new machine:",
-        f"  {tar} -cf - {shared.name} | ssh HOST {tar} -xf -",
-    ]
-    if has_database_server:
-        lines.append("Add --storage with an empty database to the command below, or the new member uses SQLite.")
-    program = str(here) if shared.exists() else "/opt/twistedkv/bin/tkv"
-    return JoinInstructions("\n".join(lines), ("sudo", program, "setup"))
-
-
-def _show_line(invitation: pb.Invitation, line: str, where: str) -> None:
-    from twistedkv.config.invitations import InvitationToken
-
-    token = InvitationToken(invitation).text
-    _say(f"Run this {where}. It works once, within an hour; keep it secret until then.")
-    show(None, [line.format(token)], {"token": token})
-
-
-@click.command("invite", cls=Command, example="member invite b")
-@click.argument("name")
-@click.option("--replica", is_flag=True, help="Invite the member as a replica, which never votes.")
-@click.option("--local", is_flag=True, help="The member will run on this machine, so allow loopback addresses.")
-@connected
-async def invite_member(channel: Channel, name: str, replica: bool, local: bool) -> None:
-    """Print the command that starts a new member.
-
-    The member creates its keys, gets its certificates, joins as a learner, and is promoted when it has caught up. The
-    same command restarts it later, and resumes an interrupted join.
-
-    Options such as --encryption-key-file are not inherited, so the command lists those that you have to add. A member
-    without the cluster's encryption key is refused, and the invitation stays valid. In a cluster from `tkv setup`, it
-    prints how to copy the options and the key, and a `tkv setup --join` command.
-
-    If there are several invitations for one name, the first one used takes the name, and the others work only after
-    that member is removed. A new invitation cancels an unfinished join under its name. To add a removed member again,
-    delete its data directory, and invite it.
-
-    If the existing member listens only on loopback, --local is required. Give the new member a separate address, such
-    as --address=127.0.0.2.
-    """
-    if not _is_member_name(name):
-        text = f"a member cannot have the name {name!r}; use letters, digits and dashes"
-        raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
-    invitation = await create_invitation(channel, pb.InviteRequest(name=name, is_member=True, allows_loopback=local))
-    invitation.is_replica = replica
-    instructions = await join_instructions(channel, name)
-    if instructions.note:
-        _say(instructions.note)
-    line = f"{shlex.join(instructions.command)} --join {{}}" + (" --replica" if replica else "")
-    where = "with ports of its own, such as those of --address=127.0.0.2" if local else f"on the machine of {name}"
-    _show_line(invitation, line, where)
-
-
-def _is_member_name(name: str) -> bool:
-    from twistedkv.config.types import NAME
-
-    try:
-        return "/" not in name and NAME.parse(name) == name  # The name is also used for the data directory.
-    except ValueError:
-        return False
-
-
-prefixes_option = click.option(
-    "--prefix", "prefixes", multiple=True, metavar="PREFIX", help="Let the user read and write these keys. Repeatable."
-)
-services_option = click.option(
-    "--service", "services", multiple=True, metavar="NAME", help="Let the user register this service. Repeatable."
-)
-
-
-def new_user(channel: Channel, name: str, prefixes: Sequence[str], services: Sequence[str]) -> NewUser:
-    """The user that a command creates for its options --prefix and --service."""
-    from twistedkv.admin.users.creation import NewUser  # slow to import
-    from twistedkv.admin.users.teams import team_grants
-
-    with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
-        grants = team_grants([permission_bytes(prefix).decode() for prefix in prefixes], services)
-    return NewUser(channel, name, grants, _say)
-
-
-@click.command("invite", cls=Command, example="user invite shop --prefix teams/shop/ --service shop")
-@click.argument("name")
-@prefixes_option
-@services_option
-@click.option(
-    "--kubernetes-secret",
-    "secret",
-    metavar="NAME",
-    help="Instead of the command, print a Secret with a new key and its certificate, for `kubectl apply`.",
-)
-@connected
-async def invite_user(
-    channel: Channel, name: str, prefixes: Sequence[str], services: Sequence[str], secret: str | None
-) -> None:
-    """Create a user with access to its keys and services, and print the command with which it logs in.
-
-    If the user does not exist and is not root, it is created without a password. Create one invitation for each
-    machine.
-
-    With --prefix or --service, the user gets a role of the same name, and the command lists its permissions. A prefix
-    covers settings, locks and elections whose names start with it, and the rolling restarts of `tkv run`. A / is
-    appended to a prefix that ends in a letter or digit. With either option, the user can also find all services.
-
-    Permissions are only added, so you can run the command again to add a prefix, or after a failure.
-    """
-    if secret is not None and not _SECRET_NAME.fullmatch(secret):
-        text = f"a Secret cannot have the name {secret!r}; use lower-case letters, digits and dashes"
-        raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
-    if name.startswith(SCHEME):
-        _say("Warning: a workload with a certificate from its platform needs no invitation; use `tkv user add`.")
-    with _explaining_etcd():
-        invitation = await new_user(channel, name, prefixes, services).invite()
-    if secret is not None:
-        await _show_secret(channel, invitation, secret)
-        return
-    here = "on this machine, because the cluster listens only on loopback"
-    _show_line(invitation, "tkv login {}", here if is_only_local(invitation) else f"on the machine of {name}")
-
-
-async def _show_secret(channel: Channel, invitation: pb.Invitation, name: str) -> None:
-    """Redeem the invitation, and print the resulting files as a Secret of Kubernetes."""
-    from tempfile import TemporaryDirectory
-
-    from twistedkv.cli.connections.invitation import accept  # slow to import
-
-    with TemporaryDirectory() as directory:
-        profile = await accept(invitation, directory, channel.reactor, invitation.proxies)
-        files = map(Path, (profile.cacert, profile.cert, profile.key))
-        data = {file.name: b64encode(file.read_bytes()).decode() for file in files}
-    lines = ["apiVersion: v1", "kind: Secret", "metadata:", f'  name: "{name}"', "data:"]
-    lines += [f"  {file}: {content}" for file, content in data.items()]
-    show(None, lines, {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": data})
 
 
 @click.command("list", cls=Command, example="certs list")
@@ -283,9 +98,9 @@ async def list_certificates(channel: Channel) -> None:
     titles = ("NAME", "KIND", "ID", "VALID UNTIL (UTC)", "STATE")
     show_table(titles, [astuple(row) for row in rows], [asdict(row) for row in rows])
     if response.authority.stage != pb.STEADY:
-        _say("The CA is being replaced; `tkv certs rotate-ca` shows who still needs the old one.")
+        say("The CA is being replaced; `tkv certs rotate-ca` shows who still needs the old one.")
     for note in response.notes:
-        _say(printable(note.encode()))
+        say(printable(note.encode()))
     _warn_of_outsiders(response)
 
 
@@ -336,7 +151,7 @@ def _time(seconds: float) -> str:
 
 def _warn_of_outsiders(response: pb.RegisterResponse) -> None:
     for name in response.outsiders:
-        _say(f"Warning: {name} does not manage certificates with the others, so it accepts revoked ones.")
+        say(f"Warning: {name} does not manage certificates with the others, so it accepts revoked ones.")
 
 
 @click.command(cls=Command, example="certs revoke shop")
@@ -373,14 +188,14 @@ async def revoke(channel: Channel, name: str, require_all: bool) -> None:
     lines = [f"Revoked {record.key[:8]}, {_KINDS[record.use]} {printable(record.name.encode())}" for record in revoked]
     show(None, lines, [{"name": record.name, "id": record.key[:8]} for record in revoked])
     if any(record.use == pb.Issued.SERVER for record in revoked):
-        _say("Warning: clients do not check a server's certificate for revocation; `tkv certs rotate-ca` ends its use.")
+        say("Warning: clients do not check a server's certificate for revocation; `tkv certs rotate-ca` ends its use.")
     try:
         await check_confirmations(channel, response.confirmations)
     except CommandError as error:
         if require_all:
             raise
         # This is only a warning, because the revocation itself has succeeded, and scripts rely on that exit status.
-        _say(f"Warning: {error}; {error.hint}.")
+        say(f"Warning: {error}; {error.hint}.")
 
 
 async def check_confirmations(channel: Channel, confirmations: Sequence[pb.Confirmation]) -> None:
@@ -399,7 +214,7 @@ async def check_confirmations(channel: Channel, confirmations: Sequence[pb.Confi
         if reply.outcome == pb.Confirmation.CONFIRMED:
             continue
         if reply.outcome == pb.Confirmation.PORT_CLOSED and await _are_closed(channel, reply.client_urls):
-            _say(f"Warning: {reply.member} is not running. It learns of the revocation before it serves clients again.")
+            say(f"Warning: {reply.member} is not running. It learns of the revocation before it serves clients again.")
         else:
             unconfirmed.append(f"{reply.member} ({_UNCONFIRMED.get(reply.outcome, 'unknown answer')})")
     if unconfirmed:
@@ -409,7 +224,7 @@ async def check_confirmations(channel: Channel, confirmations: Sequence[pb.Confi
         )
     confirmed = [reply.member for reply in confirmations if reply.outcome == pb.Confirmation.CONFIRMED]
     if confirmed:
-        _say(f"Confirmed by {', '.join(confirmed)}.")
+        say(f"Confirmed by {', '.join(confirmed)}.")
 
 
 async def _are_closed(channel: Channel, urls: Sequence[str]) -> bool:
@@ -593,7 +408,7 @@ def _awaited(status: pb.RegisterResponse) -> list[str]:
 def _confirm() -> None:
     from twistedkv.cli.terminal import prompting
 
-    _say("Any client that still needs the old CA will be rejected, even if `certs list` does not show it.")
+    say("Any client that still needs the old CA will be rejected, even if `certs list` does not show it.")
     with prompting():
         if not click.confirm("Drop the old CA?", err=True):
             raise CommandError("both CAs stay trusted; run this command again to continue")
@@ -607,6 +422,6 @@ async def renew_connection(channel: Channel, force: bool) -> None:
         raise CommandError(
             "this connection has no certificate; specify --cert, --key and --cacert", ExitStatus.BAD_ARGUMENTS
         )
-    with _explaining_etcd(), as_command_error(ValueError, status=ExitStatus.IO):
+    with explaining_etcd(), as_command_error(ValueError, status=ExitStatus.IO):
         is_renewed = await channel.renewer.renew(force)
     click.echo(f"Renewed {files.cert_file}." if is_renewed else f"{files.cert_file} is not due yet.")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from twistedkv.cli.admin.clustercerts import invite_user, new_user, prefixes_option, services_option
+from twistedkv.cli.admin.invitations import invite_user, new_user, prefixes_option, services_option
 from twistedkv.cli.arguments import exact_arguments, from_key_option, prefix_option, warn_of_ignored
 from twistedkv.cli.command import Group
 from twistedkv.cli.encoding import permission_bytes, typed_bytes, typed_text

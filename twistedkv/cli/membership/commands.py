@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from twistedkv.cli.admin.clustercerts import invite_member
+from twistedkv.cli.admin.invitations import invite_member
 from twistedkv.cli.arguments import consistency_option, exact_arguments, ignored_arguments, parse_hex_id
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error

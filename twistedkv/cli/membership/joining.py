@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from twistedkv.cli.admin.clustercerts import JoinInstructions, create_invitation, join_instructions
+from twistedkv.cli.admin.invitations import JoinInstructions, create_invitation, join_instructions
 from twistedkv.config.addresses import is_local
 from twistedkv.config.invitations import CLIENT_PORT, PEER_PORT, InvitationToken, urls_at
 from twistedkv.config.joining import is_to_vote
