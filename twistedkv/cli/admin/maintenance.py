@@ -74,7 +74,7 @@ def defrag(data_dir: str | None, storage: str, storage_password_command: str) ->
         from twisted.logger import LogEvent, LogLevel, formatEvent, globalLogPublisher
 
         from twistedkv.app.data.offline import defragment
-        from twistedkv.cli.admin.snapshot import file_errors
+        from twistedkv.cli.admin.snapshotfiles import file_errors
         from twistedkv.config.load import load_config
 
         def print_warning(event: LogEvent) -> None:

@@ -6,8 +6,7 @@ Sources: etcd ``etcdctl/ctlv3/command/snapshot_command.go``, ``etcdutl/etcdutl/{
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -15,7 +14,8 @@ from typing import IO, TYPE_CHECKING
 
 import click
 
-from twistedkv.cli.admin.restorepoints import list_windows, newest_location, series_option, time_ms
+from twistedkv.cli.admin.restorepoints import list_windows, series_option, time_ms
+from twistedkv.cli.admin.snapshotfiles import file_errors, input_stream, keyring_from, location_of, snapshot_input
 from twistedkv.cli.arguments import (
     exact_arguments,
     ignored_timeout_option,
@@ -48,7 +48,6 @@ if TYPE_CHECKING:
     from twistedkv.client.transport.channel import Channel
     from twistedkv.client.transport.endpoints import Endpoint
     from twistedkv.pb.rpc_pb2 import ResponseHeader
-    from twistedkv.server.backup.archive import FetchedSnapshot
     from twistedkv.server.backup.location import BackupLocation
     from twistedkv.storage.keyring import Keyring
 
@@ -123,7 +122,7 @@ def save(file: str, keep: RetentionPolicy | None, **keys: str) -> None:
     if file == STREAM and sys.stdout.isatty():
         raise CommandError("a snapshot is binary data; write it to a file or a pipe", ExitStatus.BAD_ARGUMENTS)
     with file_errors(ExitStatus.INTERRUPTED):
-        location = _locate(file, wants_store=keep is not None)
+        location = location_of(file, wants_store=keep is not None)
     is_store = location is not None and location.is_whole_store
     if keep is not None and not is_store:
         raise CommandError(f"--keep requires a directory, and {file} is none", ExitStatus.BAD_ARGUMENTS)
@@ -153,13 +152,6 @@ def _retention(text: str) -> RetentionPolicy:
         return BACKUP_KEEP.parse(text)
     except ValueError:
         raise click.BadParameter(f"expected {BACKUP_KEEP.expected}") from None
-
-
-def _locate(name: str, *, wants_store: bool) -> BackupLocation | None:
-    """The backup store or the S3 object that an argument names; None for a file or a stream."""
-    from twistedkv.server.backup.location import locate
-
-    return None if name == STREAM else locate(name, wants_store=wants_store)
 
 
 def _save_to_file(name: str, keyring: Keyring | None) -> None:
@@ -422,7 +414,7 @@ def _backup_source(name: str, at: str | None, rev: int | None, index: int | None
         raise CommandError("use only one of --at, --rev and --index", ExitStatus.BAD_ARGUMENTS)
     wants_point = at is not None or bool(rev or index or series)
     with file_errors():
-        location = _locate(name, wants_store=wants_point)
+        location = location_of(name, wants_store=wants_point)
     if wants_point and not (location is not None and location.is_whole_store):
         text = f"--at, --rev, --index and --series require a directory or s3://BUCKET/PREFIX, and {name} is none"
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
@@ -430,7 +422,7 @@ def _backup_source(name: str, at: str | None, rev: int | None, index: int | None
     from twistedkv.server.backup.windows import RestoreTarget
 
     target = RestoreTarget(time_ms=None if at is None else time_ms(at), revision=rev, last=index)
-    return BackupSource(name=name, location=location, stream=_stream(name), target=target, series=series)
+    return BackupSource(name=name, location=location, stream=input_stream(name), target=target, series=series)
 
 
 @click.command(cls=Command, example="hashkv backup.db")
@@ -481,46 +473,3 @@ def _show_row(*columns: tuple[str, str, str, object, str]) -> None:
     titles, names, fields, values, texts = zip(*columns, strict=True)
     value = dict(zip(names, values, strict=True))
     show(None, [", ".join(texts)], value, zip(fields, values, strict=True), (titles, [texts]))
-
-
-def keyring_from(options: Mapping[str, str]) -> Keyring | None:
-    """The keys that the options of :func:`key_options` name."""
-    file, command = options["encryption_key_file"], options["encryption_key_command"]
-    if not (file or command):
-        return None
-    from twistedkv.storage.encryption.sources import read_keyring
-
-    with file_errors():
-        return read_keyring(file, command)
-
-
-@contextmanager
-def snapshot_input(name: str, keyring: Keyring | None, series: str = "") -> Iterator[FetchedSnapshot]:
-    """The plain snapshot in a file, an object or standard input (``-``), or the newest one in a backup store."""
-    from twistedkv.server.backup.manual import open_snapshot
-
-    location = _locate(name, wants_store=bool(series))
-    if location is not None and location.is_whole_store:
-        location = newest_location(location.store, series)
-        click.echo(f"Reading {location.store}/{location.name}", err=True)
-    elif series:
-        raise CommandError(f"--series requires a directory or s3://BUCKET/PREFIX, not {name}", ExitStatus.BAD_ARGUMENTS)
-    with open_snapshot(name, location, _stream(name), keyring) as fetched:
-        yield fetched
-
-
-def _stream(name: str) -> IO[bytes] | None:
-    return sys.stdin.buffer if name == STREAM else None
-
-
-@contextmanager
-def file_errors(status: ExitStatus = ExitStatus.ERROR) -> Iterator[None]:
-    """Turn errors of files and databases into a CommandError."""
-    from twistedkv.app.data.stopped import DATA_ERRORS
-
-    try:
-        yield
-    except OSError as error:
-        raise CommandError(file_error(error), status) from error
-    except DATA_ERRORS as error:
-        raise CommandError(str(error), status) from error

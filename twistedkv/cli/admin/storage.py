@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 
 import click
 
-from twistedkv.cli.admin.snapshot import file_errors, keyring_from, snapshot_input
+from twistedkv.cli.admin.snapshotfiles import file_errors, keyring_from, snapshot_input
 from twistedkv.cli.arguments import (
     exact_arguments,
     key_options,

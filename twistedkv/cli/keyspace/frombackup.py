@@ -10,7 +10,7 @@ import click
 from twistedkv.app.restore import BackupSource
 from twistedkv.app.restore.savedkeys import NotSavedError, SavedKeys, read_saved_keys
 from twistedkv.cli.admin.restorepoints import asking_if_ambiguous
-from twistedkv.cli.admin.snapshot import file_errors, keyring_from
+from twistedkv.cli.admin.snapshotfiles import file_errors, keyring_from
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.revisions import Point
 from twistedkv.cli.signals import unwinding_on_signals
