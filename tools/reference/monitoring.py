@@ -33,8 +33,9 @@ from twistedkv.protocols.rpc import CallHeaders
 from twistedkv.quotas import metrics as quotas
 from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.shipper import LogShipper
-from twistedkv.server.metrics.metrics import ApplyLabels, Histogram, Metrics
+from twistedkv.server.metrics.metrics import ApplyLabels, Metrics
 from twistedkv.server.metrics.peers import MIN_TICKS, PeerMetrics
+from twistedkv.server.metrics.primitives import Histogram
 from twistedkv.server.metrics.v2 import V2Metrics
 from twistedkv.server.metrics.watch import WatchMetrics
 from twistedkv.server.tasks.collector import MemberMetrics

@@ -22,7 +22,7 @@ from twistedkv.api.auditsearch import find_authors
 from twistedkv.errors import TooManyRequestsError
 from twistedkv.files.logs import AppendedFile, WriteError, write_all
 from twistedkv.scheduling.repeatederror import RepeatedError
-from twistedkv.server.metrics.metrics import single
+from twistedkv.server.metrics.primitives import single
 from twistedkv.server.persistence.worker import StorageWorker
 
 # The memory limit for lines that wait to be written. It is enough for more than 100,000 changes.

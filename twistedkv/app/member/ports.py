@@ -37,7 +37,7 @@ from twistedkv.protocols.tls.layer import ServerContext
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.builder import GRPC_OVERHEAD_BYTES
-from twistedkv.server.metrics.metrics import single
+from twistedkv.server.metrics.primitives import single
 
 _THIS_PROCESS: Final = "this process"  # The purpose of the port that has no address and serves only this process.
 

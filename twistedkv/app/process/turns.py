@@ -20,7 +20,8 @@ from prometheus_client.registry import Collector
 from twisted.logger import Logger, LogLevel
 
 from twistedkv.app.process.sampling import StackSampler
-from twistedkv.server.metrics.metrics import CALL_SECONDS, Histogram, histogram, single
+from twistedkv.server.metrics.metrics import CALL_SECONDS
+from twistedkv.server.metrics.primitives import Histogram, histogram, single
 
 SLOW_S: Final = 0.05
 LOG_INTERVAL_S: Final = 10.0  # At most one line is logged for each cause in this interval.

@@ -38,7 +38,7 @@ from twistedkv.server.backup.store import PART_BYTES, BackupError, DirectoryStor
 from twistedkv.server.backup.windows import recovery_windows
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.etcdfiles.writer import StateCopy, copy_state
-from twistedkv.server.metrics.metrics import single
+from twistedkv.server.metrics.primitives import single
 from twistedkv.server.parts import ClusterParts
 from twistedkv.server.persistence.database import MemberState
 from twistedkv.server.persistence.quota import DatabaseQuota

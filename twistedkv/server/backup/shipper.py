@@ -33,7 +33,7 @@ from twistedkv.server.backup.segments import checksum_of, write_segment
 from twistedkv.server.backup.store import BackupError
 from twistedkv.server.backup.windows import covering
 from twistedkv.server.core.reads import ReadIndexQueue
-from twistedkv.server.metrics.metrics import single
+from twistedkv.server.metrics.primitives import single
 from twistedkv.server.parts import ClusterParts
 from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.persistence.worker import StorageWorker

@@ -44,7 +44,7 @@ from twistedkv.pb.rpc_pb2 import LeaseCheckpoint, LeaseCheckpointRequest, LeaseR
 from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.scheduling.slices import Steps, in_slices, sort_in_slices
 from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.metrics.metrics import Histogram
+from twistedkv.server.metrics.primitives import Histogram
 from twistedkv.server.persistence.walownership import WALOwnership
 from twistedkv.state.deadlines import LeaseDeadlines
 from twistedkv.state.lease import Lessor, StoredLease

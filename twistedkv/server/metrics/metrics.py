@@ -16,17 +16,14 @@ from __future__ import annotations
 
 import os
 import resource
-from bisect import bisect_left
-from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import cache, lru_cache
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator
 from time import monotonic
 from typing import Final, NamedTuple
 
 from prometheus_client import CollectorRegistry, ProcessCollector
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
-from prometheus_client.utils import floatToGoString
 
 from twistedkv.errors import Code
 from twistedkv.pb.methods import (
@@ -41,6 +38,14 @@ from twistedkv.pb.methods import (
     StreamingKind,
 )
 from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.server.metrics.primitives import (
+    Histogram,
+    OutcomeHistograms,
+    RecentHistogram,
+    histogram,
+    single,
+    text_format,
+)
 
 DISK_SECONDS: Final = tuple(0.001 * 2**n for n in range(14))
 SAVE_SECONDS: Final = tuple(0.1 * 2**n for n in range(10))
@@ -98,8 +103,6 @@ _COUNTED: Final = {  # The name and help text of each counter, by attribute.
     "sent_bytes": ("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to gRPC clients."),
 }
 
-MARK_S: Final = 10
-
 _DISTRIBUTIONS: Final = {  # The name and help text of each histogram, by attribute.
     "wal_write": ("etcd_disk_wal_write_duration_seconds", "Duration of log writes, without fsync."),
     "wal_fsync": ("etcd_disk_wal_fsync_duration_seconds", "Duration of the log's fsync calls."),
@@ -129,79 +132,6 @@ class ApplyLabels(NamedTuple):
     version: str  # The version of the API, ``v2`` or ``v3``.
     operation: str  # etcd's name, such as ``Put``
     success: bool
-
-
-class Histogram:
-    """Counts observations in buckets, for a Prometheus histogram.
-
-    Args:
-        bounds: upper bounds of the buckets, inclusive and ascending; a last bucket for larger values is added.
-    """
-
-    def __init__(self, bounds: Sequence[float]) -> None:
-        self._bounds = bounds
-        self._counts = [0] * (len(bounds) + 1)
-        self._sum = 0.0
-
-    def observe(self, value: float) -> None:
-        """Count one observation."""
-        self._counts[bisect_left(self._bounds, value)] += 1
-        self._sum += value
-
-    def observe_equal(self, value: float, count: int) -> None:
-        """Count ``count`` equal observations."""
-        self._counts[bisect_left(self._bounds, value)] += count
-        self._sum += value * count
-
-    @property
-    def used(self) -> bool:
-        """Whether anything was observed."""
-        return any(self._counts)
-
-    def add_to(self, metric: Metric, labels: dict[str, str]) -> None:
-        """Add the histogram's samples to ``metric``."""
-        total = 0
-        for bound, count in zip((*self._bounds, float("inf")), self._counts, strict=True):
-            total += count
-            metric.add_sample(f"{metric.name}_bucket", {**labels, "le": _bound(bound)}, total)
-        metric.add_sample(f"{metric.name}_sum", labels, self._sum)
-        metric.add_sample(f"{metric.name}_count", labels, total)
-
-
-class RecentHistogram(Histogram):
-    """A histogram that also knows the last minute, if :meth:`mark` is called every :data:`MARK_S`."""
-
-    def __init__(self, bounds: Sequence[float]) -> None:
-        super().__init__(bounds)
-        self._marks = deque([self._counts.copy()], maxlen=60 // MARK_S)
-
-    def mark(self) -> None:
-        """Remember the current counts, and forget the oldest."""
-        self._marks.append(self._counts.copy())
-
-    def recent_p99(self) -> float:
-        """The 99th percentile of the last minute, without the largest of several values; 0 if there are none."""
-        counts = [now - before for now, before in zip(self._counts, self._marks[0], strict=True)]
-        rank = max(sum(counts) * 99 // 100, 1)
-        for low, high, count in zip((0.0, *self._bounds), (*self._bounds, self._bounds[-1]), counts, strict=True):
-            if rank <= count:
-                return low + (high - low) * rank / (count + 1)
-            rank -= count
-        return 0.0
-
-
-class OutcomeHistograms:
-    """Histograms of operations that succeed or fail."""
-
-    def __init__(self, bounds: Sequence[float]) -> None:
-        self.succeeded = Histogram(bounds)
-        self.failed = Histogram(bounds)
-
-    def add_to(self, metric: Metric, labels: dict[str, str]) -> None:
-        """Add the samples to ``metric``. As in etcd, an outcome that never occurred has no samples."""
-        for success, distribution in (("true", self.succeeded), ("false", self.failed)):
-            if distribution.used:
-                distribution.add_to(metric, {**labels, "success": success})
 
 
 class _Calls:
@@ -417,24 +347,8 @@ class Metrics:
         )
 
     def exposition(self, more: Iterable[Metric] = ()) -> bytes:
-        """The whole registry and ``more`` in Prometheus' text format 0.0.4, sorted by name as in Go.
-
-        prometheus-client's own writer cannot be used: it appends ``_total`` to the name of every counter, but some of
-        etcd's do not end like that.
-        """
-        lines: list[str] = []
-        for metric in sorted([*self._registry.collect(), *more], key=lambda metric: metric.name):
-            if not metric.samples:
-                continue
-            name = metric.name
-            if metric.type == "counter" and metric.samples[0].name != name:
-                name += "_total"
-            lines.append(f"# HELP {name} {_escape(metric.documentation)}\n# TYPE {name} {metric.type}\n")
-            for sample in metric.samples:
-                if sample.name.endswith("_created"):
-                    continue  # These samples are only for OpenMetrics.
-                lines.append(f"{sample.name}{_labels(tuple(sample.labels.items()))} {_number(sample.value)}\n")
-        return "".join(lines).encode("utf-8")
+        """The whole registry and ``more`` in Prometheus' text format."""
+        return text_format([*self._registry.collect(), *more])
 
     def _collect_requests(self) -> Metric:
         requests = Metric("etcd_server_request_duration_seconds", "Duration of requests by type.", "histogram")
@@ -482,42 +396,3 @@ def _request_type(path: str) -> str:
         name = path.removeprefix(_AUTH)
         return name if name.startswith("Auth") else f"Auth{name}"
     return _REQUEST_TYPES.get(path, "")
-
-
-def single(name: str, kind: str, text: str, value: float, labels: dict[str, str] | None = None) -> Metric:
-    """A metric with one sample."""
-    metric = Metric(name, text, kind)
-    metric.add_sample(name, labels or {}, value)
-    return metric
-
-
-def histogram(name: str, text: str, distribution: Histogram) -> Metric:
-    """A metric with one histogram."""
-    metric = Metric(name, text, "histogram")
-    distribution.add_to(metric, {})
-    return metric
-
-
-@lru_cache(8192)  # The cache halves the time of a scrape.
-def _labels(pairs: tuple[tuple[str, str], ...]) -> str:
-    text = ",".join(f'{key}="{_escape_value(value)}"' for key, value in sorted(pairs))
-    return f"{{{text}}}" if text else ""
-
-
-@cache
-def _bound(value: float) -> str:
-    """Format a bucket's bound as Go does, because queries use this label."""
-    text: str = floatToGoString(value)
-    return text.removesuffix(".0")
-
-
-def _number(value: float) -> str:
-    return str(int(value)) if value == int(value) else repr(value)
-
-
-def _escape(text: str) -> str:
-    return text.replace("\\", "\\\\").replace("\n", "\\n")
-
-
-def _escape_value(text: str) -> str:
-    return _escape(text).replace('"', '\\"')

@@ -18,8 +18,8 @@ from prometheus_client.registry import Collector
 
 from twistedkv.protocols.peer.msgappv2 import StreamKind
 from twistedkv.protocols.peer.receiver import PeerObserver
-from twistedkv.server.metrics.metrics import Histogram, single
 from twistedkv.server.metrics.peerstats import PeerStats
+from twistedkv.server.metrics.primitives import Histogram, single
 
 ROUND_TRIP_SECONDS: Final = tuple(0.0001 * 2**n for n in range(16))
 SNAPSHOT_SECONDS: Final = tuple(0.1 * 2**n for n in range(10))

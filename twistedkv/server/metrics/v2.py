@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from twistedkv.server.metrics.metrics import single
+from twistedkv.server.metrics.primitives import single
 from twistedkv.state.v2.events import V2Counters
 from twistedkv.state.v2.watch import V2Hub
 

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 
 from prometheus_client.metrics_core import Metric
 
-from twistedkv.server.metrics.metrics import DISK_SECONDS, Histogram, histogram
+from twistedkv.server.metrics.metrics import DISK_SECONDS
+from twistedkv.server.metrics.primitives import Histogram, histogram
 
 _PREFIX = "etcd_debugging_server_watch_send_loop_"
 

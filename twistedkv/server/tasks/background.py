@@ -23,7 +23,7 @@ from twistedkv.server.lease.peerapi import LeaseSite
 from twistedkv.server.member import Member
 from twistedkv.server.membership.peerapi import ClusterSite
 from twistedkv.server.membership.reconfiguration import PROMOTE_PATH, Reconfiguration
-from twistedkv.server.metrics.metrics import MARK_S
+from twistedkv.server.metrics.primitives import MARK_S
 from twistedkv.server.peersite import PeerSite
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.tasks.autocompaction import PeriodicCompaction, RevisionCompaction

@@ -13,7 +13,7 @@ from twistedkv.config.gates import GATES
 from twistedkv.pb.rpc_pb2 import AlarmType
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
-from twistedkv.server.metrics.metrics import single
+from twistedkv.server.metrics.primitives import single
 
 
 class MemberMetrics(Collector):

@@ -16,7 +16,7 @@ from twisted.logger import Logger
 from twistedkv.errors import MustStopError, StoppedError
 from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.scheduling.repeatederror import RepeatedError
-from twistedkv.server.metrics.metrics import single
+from twistedkv.server.metrics.primitives import single
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.walcompaction import WALCompactor
 from twistedkv.server.persistence.walwriter import WALWriter

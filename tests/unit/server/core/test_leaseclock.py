@@ -12,7 +12,8 @@ from twistedkv.errors import LeaseNotFoundError, TooManyRequestsError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.scheduling.slices import SliceSize, at_once
 from twistedkv.server.core.leaseclock import CHECKPOINT_S, MAX_REVOKED_PER_SCAN, LeaseClock
-from twistedkv.server.metrics.metrics import LEASE_SECONDS, Histogram
+from twistedkv.server.metrics.metrics import LEASE_SECONDS
+from twistedkv.server.metrics.primitives import Histogram
 from twistedkv.state.lease import Lessor
 
 

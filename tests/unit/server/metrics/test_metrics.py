@@ -11,7 +11,8 @@ from tests.unit.server.metrics.samples import samples
 from twistedkv.errors import Code
 from twistedkv.pb.methods import DEFRAGMENT
 from twistedkv.protocols.rpc import ServerMethod
-from twistedkv.server.metrics.metrics import ApplyLabels, Histogram, Metrics
+from twistedkv.server.metrics.metrics import ApplyLabels, Metrics
+from twistedkv.server.metrics.primitives import Histogram
 
 
 class MetricsTests(SynchronousTestCase):

@@ -28,7 +28,7 @@ from twistedkv.errors import KVError, StoppedError
 from twistedkv.pb.certificates_pb2 import STEADY
 from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 from twistedkv.scheduling.periodic import PeriodicTask
-from twistedkv.server.metrics.metrics import single
+from twistedkv.server.metrics.primitives import single
 from twistedkv.state.cluster.certificates import CertificateRegistry, RegistryChangedError
 from twistedkv.storage.backend import BackendError
 
