@@ -7,7 +7,7 @@ import io
 import re
 from typing import Final
 
-from twistedkv.keyspace.formats import RecordError, Warn
+from twistedkv.keyspace.parsing import RecordError, Warn
 from twistedkv.keyspace.settings import PROPERTY_LINE
 
 ENCODING_ADVICE: Final = "save the file as UTF-8, or name its encoding with `tkv import --encoding`"

@@ -3,28 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
+
+from twistedkv.keyspace.parsing import RecordError
 
 _CONVERT: Final = "convert it to JSON, YAML, TOML, INI or lines of NAME=value"
 _RESTORE: Final = "restore it with `tkv snapshot restore`, start a member on the result, and run `tkv export` there"
-# These look like indentation or are invisible, but YAML and Java's properties read them as text.
-UNICODE_SPACE: Final = r"[\xa0\u1680\u2000-\u200b\u202f\u205f\u2060\u3000\ufeff]"
-WRONG_INDENTATION: Final = "is indented with a full-width, no-break or other Unicode space; use ordinary spaces"
-
-Warn: TypeAlias = Callable[[str], None]
-"""A function that is called with a warning wherever the keys may differ from what the file's author has meant."""
-
-
-class Unquoted(str):
-    """The text of a value that is a number, a boolean or null in its file."""
-
-    __slots__ = ()
-
-
-class RecordError(ValueError):
-    """The file is invalid; the message says where."""
 
 
 @dataclass(frozen=True, slots=True)

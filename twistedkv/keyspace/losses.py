@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Collection
 from typing import Final
 
-from twistedkv.keyspace.formats import Unquoted, Warn
+from twistedkv.keyspace.parsing import Unquoted, Warn
 from twistedkv.keyspace.printable import printable
 
 _MAX_NAMED: Final = 20  # A warning names this many keys, and counts the others.

@@ -19,8 +19,8 @@ from itertools import chain, islice
 from typing import Any, Final
 
 from twistedkv.keyspace.consulkeys import ATTRIBUTES, MAX_FLAGS, KeyAttributes
-from twistedkv.keyspace.formats import RecordError, Warn
 from twistedkv.keyspace.losses import ImportLosses
+from twistedkv.keyspace.parsing import RecordError, Warn
 from twistedkv.keyspace.syntax import ParsedItem, members, read_items
 from twistedkv.pb.kv_pb2 import KeyValue
 

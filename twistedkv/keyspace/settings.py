@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Any, Final
 
 from twistedkv.files.lines import toml_problem
-from twistedkv.keyspace.formats import UNICODE_SPACE, WRONG_INDENTATION, RecordError, Unquoted, Warn
+from twistedkv.keyspace.parsing import UNICODE_SPACE, WRONG_INDENTATION, RecordError, Unquoted, Warn
 
 _TOML_TOKEN: Final = re.compile(
     r"""(?P<string> "{3} (?:[^\\]|\\.)*? "{3,5} | '{3} .*? '{3,5} | " (?:[^"\\]|\\.)* " | '[^']*' )

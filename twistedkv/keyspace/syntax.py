@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TextIO
 
 from twistedkv.files.lines import CONTROL_CHARACTER
 from twistedkv.keyspace.decoding import ENCODING_ADVICE, decode_properties
-from twistedkv.keyspace.formats import WRONG_INDENTATION, RecordError, Unquoted, Warn, explain_failure, refuse_foreign
+from twistedkv.keyspace.formats import explain_failure, refuse_foreign
+from twistedkv.keyspace.parsing import WRONG_INDENTATION, RecordError, Unquoted, Warn
 from twistedkv.keyspace.settings import read_ini, read_properties, read_toml
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.keyspace.decoding import transcoded
-from twistedkv.keyspace.formats import Warn
+from twistedkv.keyspace.parsing import Warn
 from twistedkv.keyspace.records import ExportFormat, RecordError, read_records
 from twistedkv.pb.kv_pb2 import KeyValue
 

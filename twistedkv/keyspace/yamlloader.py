@@ -13,7 +13,7 @@ from typing import Any, Final, Literal, TextIO
 
 import yaml
 
-from twistedkv.keyspace.formats import UNICODE_SPACE
+from twistedkv.keyspace.parsing import UNICODE_SPACE
 
 LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # Only libyaml accepts the tabs in JSON.
 

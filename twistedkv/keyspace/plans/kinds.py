@@ -16,7 +16,7 @@ from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.errors import Code, PermissionDeniedError, RPCError
 from twistedkv.keyspace.comparing import KeyDifference, PagedKeys, side_by_side
 from twistedkv.keyspace.consulkeys import ATTRIBUTES
-from twistedkv.keyspace.formats import RecordError
+from twistedkv.keyspace.parsing import RecordError
 from twistedkv.keyspace.plans.access import Found
 from twistedkv.keyspace.plans.executor import PlanReceipt, PlanStoppedError, digest
 from twistedkv.keyspace.plans.flags import EarlierFlags

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, RPCError
-from twistedkv.keyspace.formats import Warn
+from twistedkv.keyspace.parsing import Warn
 from twistedkv.keyspace.plans.kinds import ImportScope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
 from twistedkv.keyspace.plans.planner import Planner
