@@ -26,8 +26,8 @@ from twistedkv.console.monitor import (
     MemberCounters,
     MemberSample,
     downsample,
-    number_members,
 )
+from twistedkv.console.overview import number_members
 from twistedkv.errors import AuthFailedError, NoLeaderError, NotServingError, UserEmptyError
 from twistedkv.pb import rpc_pb2 as pb
 
