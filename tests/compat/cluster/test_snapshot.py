@@ -40,7 +40,7 @@ from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import HardState, MessageType, Role, Snapshot
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.slices import at_once
-from twistedkv.server.etcdfiles.writer import StateCopy
+from twistedkv.server.etcdfiles.writer import CopyKind, StateCopy
 from twistedkv.server.snapshot.load import check_snapshot_file, load_state, read_snapshot
 from twistedkv.state.apply import LoadedState
 from twistedkv.state.cluster.members import MemberInfo, bootstrap_changes, promotion
@@ -269,7 +269,7 @@ class FromEtcdTests(SnapshotCase):
         data = copy.read(copy.size_bytes)
         copy.close()
         self.assertEqual(copy.meta, snapshot.meta)
-        with closing(StateCopy(self.directory, for_member=True, is_encrypted=False)) as sent:
+        with closing(StateCopy(self.directory, kind=CopyKind.MEMBER, is_encrypted=False)) as sent:
             sent.begin(backend, 0)
         theirs, ours = decode(snapshot.data), decode(sent.v2_store)
         self.assertEqual(content(ours.store), content(theirs.store))

@@ -19,7 +19,7 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest
 from twistedkv.raft.messages import Snapshot
-from twistedkv.server.etcdfiles.writer import StateCopy
+from twistedkv.server.etcdfiles.writer import CopyKind, StateCopy
 from twistedkv.server.snapshot.load import load_state, read_snapshot
 from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, Alarms, Applier
 from twistedkv.state.cluster.members import MemberInfo, Membership, bootstrap_changes, promotion
@@ -87,7 +87,7 @@ class Member:
     def snapshot(self, path: Path) -> tuple[Snapshot, int]:
         """The state as a message and a file, with the file's checksum."""
         self.flush()
-        copy = StateCopy(path.parent, for_member=True, is_encrypted=False)
+        copy = StateCopy(path.parent, kind=CopyKind.MEMBER, is_encrypted=False)
         copy.begin(self.backend, START_NS)
         while not copy.copy_some():
             self.backend.size()

@@ -20,6 +20,7 @@ import errno
 import json
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from enum import Enum, auto
 from heapq import merge
 from itertools import islice
 from pathlib import Path
@@ -60,6 +61,18 @@ _AUTH_REVISION: Final = b"authRevision"
 _FIRST_AUTH_REVISION: Final = (1).to_bytes(8, "big")  # etcd writes this to a new database.
 
 
+class CopyKind(Enum):
+    """What a copy is for.
+
+    Only a backup has the v2 keys. Only a copy for a member has the versions of cluster and data, if they are above 3.5,
+    because earlier releases of etcd can only restore a file without them.
+    """
+
+    BACKUP = auto()
+    MEMBER = auto()
+    ETCD_MEMBER = auto()  # Unlike the others, this lacks the series and the times at which revisions were reached.
+
+
 class StateCopy:
     """A copy of the state, complete or in progress.
 
@@ -67,14 +80,9 @@ class StateCopy:
 
     Args:
         directory: the directory for the file; it needs room for the whole state.
-        with_times: include the series and, if the database has it, when revisions were reached.
-        for_member: include the versions of cluster and data if they are above 3.5. Earlier releases of etcd can only
-            restore a file without them. Otherwise the file is a backup, and includes the v2 keys.
     """
 
-    def __init__(
-        self, directory: Path, with_times: bool = True, for_member: bool = False, *, is_encrypted: bool
-    ) -> None:
+    def __init__(self, directory: Path, kind: CopyKind = CopyKind.BACKUP, *, is_encrypted: bool) -> None:
         self.size_bytes = 0  # The size of the complete file.
         self.crc32c = 0  # The checksum of the complete file. It is only set in a copy for a member.
         self.meta = SnapshotMeta()  # Index, term and members of the copied state.
@@ -87,8 +95,8 @@ class StateCopy:
         self._writer = BoltWriter(self._file.write)
         # The value of META_INSTALLED at the start. If it changes, the state was replaced.
         self._installed: bytes | None = None
-        self._with_times = with_times
-        self._for_member = for_member
+        self._with_times = kind is not CopyKind.ETCD_MEMBER
+        self._for_member = kind is not CopyKind.BACKUP
         self._steps: Iterator[None] = iter(())
 
     def begin(self, backend: Backend, now_ns: int) -> None:
@@ -163,7 +171,7 @@ class StateCopy:
             yield from self._copy_times(backend)
         if (yield from self._copy_rows(backend)):
             own[b"checked"] = b""
-        if self._with_times or not self._for_member:
+        if self._with_times:
             yield from self._copy_records(OWN, own)
         if backend.records(Bucket.META).get(META_INSTALLED) != self._installed:
             raise BackendError("a snapshot has replaced the state while it was being copied")
@@ -213,15 +221,13 @@ async def copy_state(
     state: MemberState,
     directory: Path,
     wanted: Callable[[], bool],
-    with_times: bool = True,
-    for_member: bool = False,
+    kind: CopyKind = CopyKind.BACKUP,
     pause_s: float = 0.0,
 ) -> StateCopy | None:
     """Copy the current state, or one slightly later.
 
     Args:
         wanted: called regularly; copying stops if it returns false.
-        with_times, for_member: see :class:`StateCopy`.
         pause_s: time between two steps, in which requests are served faster.
 
     Returns:
@@ -231,7 +237,7 @@ async def copy_state(
         OSError: the disk is full.
         BackendError: the database failed or was stopped, or a snapshot has replaced the state meanwhile.
     """
-    copy = StateCopy(directory, with_times, for_member, is_encrypted=state.database.keyring is not None)
+    copy = StateCopy(directory, kind, is_encrypted=state.database.keyring is not None)
     sweeper = state.sweeper
     try:
         await sweeper.hold_in_turn()

@@ -22,7 +22,7 @@ from twisted.python.failure import Failure
 from twistedkv.errors import KVError
 from twistedkv.protocols.peer.interfaces import PeerTransport
 from twistedkv.raft.messages import Message, Snapshot
-from twistedkv.server.etcdfiles.writer import StateCopy, copy_state
+from twistedkv.server.etcdfiles.writer import CopyKind, StateCopy, copy_state
 from twistedkv.server.persistence.database import MemberState
 from twistedkv.server.snapshot.catchup import CatchUps
 from twistedkv.state.cluster.levels import FIRST_LEVEL
@@ -114,7 +114,8 @@ class OutgoingSnapshots:
                 version = self.peers.version(member)
                 is_ours = version is not None and version.is_ours
                 with_times = is_ours or self.state.applier.feature_level > FIRST_LEVEL
-                copy = await copy_state(self.state, self.directory, wanted, with_times, for_member=True)
+                kind = CopyKind.MEMBER if with_times else CopyKind.ETCD_MEMBER
+                copy = await copy_state(self.state, self.directory, wanted, kind)
         except (OSError, BackendError, KVError) as error:
             _log.error("cannot create a snapshot for {member:x}, will retry: {error}", member=member, error=error)
             self._retry_later(member)

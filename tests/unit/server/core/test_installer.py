@@ -19,7 +19,7 @@ from twistedkv.raft.messages import ConfState, Entry, HardState, Message, Messag
 from twistedkv.raft.messages import SnapshotMeta as Meta
 from twistedkv.server.core.installer import RETRY_S, finish_installation
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
-from twistedkv.server.etcdfiles.writer import StateCopy, copy_state
+from twistedkv.server.etcdfiles.writer import CopyKind, StateCopy, copy_state
 from twistedkv.server.ids import META_MEMBER
 from twistedkv.state.apply import META_APPLIED_INDEX, META_INSTALLED
 from twistedkv.storage.backend import Bucket
@@ -58,7 +58,7 @@ class SnapshotInstallerTests(SynchronousTestCase):
         other.acknowledge(clock, 3)
         self.assertEqual(member.state.applier.store.revision, 30)
         copy = self.successResultOf(
-            Deferred.fromCoroutine(copy_state(member.state, Path(), lambda: True, for_member=True))
+            Deferred.fromCoroutine(copy_state(member.state, Path(), lambda: True, kind=CopyKind.MEMBER))
         )
         assert copy is not None
         self.addCleanup(copy.close)

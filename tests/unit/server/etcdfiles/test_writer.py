@@ -21,7 +21,7 @@ from twistedkv.raft.messages import ConfState, SnapshotMeta
 from twistedkv.scheduling.slices import at_once
 from twistedkv.server.etcdfiles import writer as snapshot
 from twistedkv.server.etcdfiles.bbolt import BoltReader
-from twistedkv.server.etcdfiles.writer import StateCopy, copy_state, crc32c_of
+from twistedkv.server.etcdfiles.writer import CopyKind, StateCopy, copy_state, crc32c_of
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.sweeper import CompactionSweeper
 from twistedkv.server.persistence.writebehind import WriteBehind
@@ -120,7 +120,7 @@ class ConsistencyTests(SynchronousTestCase):
                 source.clock.advance(0.1)
                 source.worker.drain()
         states: dict[int, tuple[dict[bytes, bytes], dict[bytes, bytes]]] = {}
-        copying = ensureDeferred(copy_state(source, Path(os.curdir), lambda: True, for_member=True))
+        copying = ensureDeferred(copy_state(source, Path(os.curdir), lambda: True, kind=CopyKind.MEMBER))
         while not copying.called:
             if source.worker.queue:
                 source.worker.step()
@@ -224,15 +224,15 @@ class ConsistencyTests(SynchronousTestCase):
     def test_versions(self) -> None:
         """Members of etcd 3.6 and later get the versions of cluster and data. In a file for a user, they would prevent
         earlier releases from starting with it."""
-        for version, for_member, expected in (
-            (b"3.5.0", True, (b"3.5.0", None)),
-            (b"3.5.0", False, (b"3.5.0", None)),
-            (b"3.7.0", True, (b"3.7.0", b"3.7.0")),
-            (b"3.7.0", False, (None, None)),
+        for version, kind, expected in (
+            (b"3.5.0", CopyKind.MEMBER, (b"3.5.0", None)),
+            (b"3.5.0", CopyKind.BACKUP, (b"3.5.0", None)),
+            (b"3.7.0", CopyKind.MEMBER, (b"3.7.0", b"3.7.0")),
+            (b"3.7.0", CopyKind.BACKUP, (None, None)),
         ):
             source = Source()
             source.store.record(Bucket.CLUSTER, b"clusterVersion", version)
-            copying = ensureDeferred(copy_state(source, Path(os.curdir), lambda: True, for_member=for_member))
+            copying = ensureDeferred(copy_state(source, Path(os.curdir), lambda: True, kind))
             source.worker.drain()
             copy = self.successResultOf(copying)
             assert copy is not None
@@ -253,7 +253,7 @@ class ConsistencyTests(SynchronousTestCase):
             source.store.end()
             source.applied += 1
         self.patch(snapshot, "BYTES_AT_A_TIME", 10_000)
-        copying = ensureDeferred(copy_state(source, Path(os.curdir), lambda: True, for_member=True))
+        copying = ensureDeferred(copy_state(source, Path(os.curdir), lambda: True, kind=CopyKind.MEMBER))
         source.worker.step()
         source.worker.step()
         source.store.record(Bucket.MEMBERS, b"1c", MemberInfo(0x1C, ME.peer_urls, "later").to_json())
@@ -292,7 +292,7 @@ class ConsistencyTests(SynchronousTestCase):
                 {(Bucket.META, b"revision"): b"21"} | {(Bucket.LEASES, key): leases[key] for key in leases},
             )
         )
-        copy = StateCopy(Path(os.curdir), for_member=True, is_encrypted=False)
+        copy = StateCopy(Path(os.curdir), kind=CopyKind.MEMBER, is_encrypted=False)
         self.addCleanup(copy.close)
         copy.begin(backend, 0)
         steps = 0

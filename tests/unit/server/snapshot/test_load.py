@@ -21,7 +21,7 @@ from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, PutRequest
 from twistedkv.scheduling.slices import at_once
 from twistedkv.server.etcdfiles import database
 from twistedkv.server.etcdfiles.database import TIMES, EtcdFile, SnapshotDamagedError
-from twistedkv.server.etcdfiles.writer import StateCopy
+from twistedkv.server.etcdfiles.writer import CopyKind, StateCopy
 from twistedkv.server.snapshot.load import TAKEOVER_CHECK_ROWS, check_snapshot_file, load_state
 from twistedkv.state.apply import CLUSTER_VERSION, Applier
 from twistedkv.state.cluster.members import bootstrap_changes
@@ -157,7 +157,7 @@ class DatabaseTests(SynchronousTestCase):
         for bucket in (Bucket.DIRECTORY, Bucket.DIRECTORY_EVENTS):
             dropped |= {(bucket, key): None for key in self.member.backend.records(bucket)}
         self.member.backend.write(Batch(records={**dropped, (Bucket.CLUSTER, CLUSTER_VERSION): b"3.5.0"}))
-        copy = StateCopy(Path(), for_member=True, is_encrypted=False)
+        copy = StateCopy(Path(), kind=CopyKind.MEMBER, is_encrypted=False)
         copy.begin(self.member.backend, 0)
         copy.close()
         loaded = load_state(self.member.backend, CONFIG)
