@@ -13,7 +13,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 
 from twistedkv.protocols.http import PAGE_NOT_FOUND, CompleteResponse, error_text, not_allowed
-from twistedkv.protocols.peer.interfaces import HeaderFields, PeerReply
+from twistedkv.protocols.peer.interfaces import FieldPairs, PeerReply
 from twistedkv.scheduling.deferreds import all_of
 from twistedkv.server.parts import ClusterParts
 
@@ -65,7 +65,7 @@ async def ask_others(
     path: str,
     read: Callable[[PeerReply], T],
     body: bytes = b"",
-    fields: HeaderFields = (),
+    fields: FieldPairs = (),
     timeout_s: float = 5.0,
 ) -> dict[int, T]:
     """Send a GET request to all other members but replicas. Returns ``read(reply)`` by id, without those that fail."""

@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred, fail
 
 from tests.support.members.nopeers import NoPeers
 from twistedkv.protocols.http import CompleteResponse
-from twistedkv.protocols.peer.interfaces import HeaderFields, PeerReply, PeerVersion
+from twistedkv.protocols.peer.interfaces import FieldPairs, PeerReply, PeerVersion
 
 
 @dataclass
@@ -20,7 +20,7 @@ class Asked:
     method: str
     path: str
     body: bytes
-    fields: HeaderFields
+    fields: FieldPairs
     timeout_s: float
     reply: Deferred[PeerReply] = field(default_factory=Deferred)
 
@@ -52,7 +52,7 @@ class AskedPeers(NoPeers):
         method: str,
         path: str,
         body: bytes = b"",
-        fields: HeaderFields = (),
+        fields: FieldPairs = (),
         timeout_s: float = 5.0,
     ) -> Deferred[PeerReply]:
         """Send a request to the member's site; without one, wait for :meth:`Asked.answer`."""

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from twisted.internet.defer import Deferred, fail
 
-from twistedkv.protocols.peer.interfaces import HeaderFields, PeerReply, PeerVersion
+from twistedkv.protocols.peer.interfaces import FieldPairs, PeerReply, PeerVersion
 from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.raft.messages import Message
 
@@ -45,7 +45,7 @@ class NoPeers:
         method: str,
         path: str,
         body: bytes = b"",
-        fields: HeaderFields = (),
+        fields: FieldPairs = (),
         timeout_s: float = 5.0,
     ) -> Deferred[PeerReply]:
         return fail(ConnectionError("nobody is reached"))

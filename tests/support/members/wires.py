@@ -18,7 +18,7 @@ from tests.support.sortedclock import SortedClock
 from twistedkv.errors import KVError
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode
 from twistedkv.protocols.peer.identity import VERSION_PATH
-from twistedkv.protocols.peer.interfaces import HeaderFields, PeerReply, PeerVersion
+from twistedkv.protocols.peer.interfaces import FieldPairs, PeerReply, PeerVersion
 from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.raft.messages import Message
 from twistedkv.raft.wire import decode_message, encode_message
@@ -162,7 +162,7 @@ class WireEnd:
         method: str,
         path: str,
         body: bytes = b"",
-        fields: HeaderFields = (),
+        fields: FieldPairs = (),
         timeout_s: float = 5.0,
     ) -> Deferred[PeerReply]:
         """Only questions for the version are answered."""

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from twistedkv.config.urls import MemberURL
-from twistedkv.protocols.peer.interfaces import HeaderFields, PeerVersion
+from twistedkv.protocols.peer.interfaces import FieldPairs, PeerVersion
 from twistedkv.protocols.peer.msgappv2 import StreamKind
 from twistedkv.state.cluster.levels import OWN_LEVEL
 from twistedkv.state.cluster.versions import MIN_PEER_VERSION, is_too_old, major_minor, too_old
@@ -115,7 +115,7 @@ class PeerIdentity:
         ours = f"{self.cluster_id:x}"
         return fields.get("x-etcd-cluster-id", ours) != ours
 
-    def plain_request(self, method: str, path: str, body: bytes, fields: HeaderFields, url: MemberURL) -> bytes:
+    def plain_request(self, method: str, path: str, body: bytes, fields: FieldPairs, url: MemberURL) -> bytes:
         """A request with a body, which etcd sends even with GET (``server/etcdserver/corrupt.go``)."""
         more = "".join(f"{name}: {value}\r\n" for name, value in fields)
         own = f"X-Etcd-Cluster-ID: {self.cluster_id:x}\r\n"

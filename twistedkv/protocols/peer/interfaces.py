@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred
 
 from twistedkv.raft.messages import Message
 
-HeaderFields = Sequence[tuple[str, str]]
+FieldPairs = Sequence[tuple[str, str]]
 
 
 class PeerVersion(NamedTuple):
@@ -80,7 +80,7 @@ class PeerTransport(Protocol):
         method: str,
         path: str,
         body: bytes = b"",
-        fields: HeaderFields = (),
+        fields: FieldPairs = (),
         timeout_s: float = 5.0,
     ) -> Deferred[PeerReply]:
         """Send an HTTP request to a member's peer port.

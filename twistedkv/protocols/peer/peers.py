@@ -25,7 +25,7 @@ from twistedkv.protocols.httpserver import HTTP1Server
 from twistedkv.protocols.peer.client import PeerDialer, UrlPicker
 from twistedkv.protocols.peer.context import PeerContext
 from twistedkv.protocols.peer.identity import PeerIdentity
-from twistedkv.protocols.peer.interfaces import HeaderFields, PeerReply, PeerVersion
+from twistedkv.protocols.peer.interfaces import FieldPairs, PeerReply, PeerVersion
 from twistedkv.protocols.peer.link import PeerLink
 from twistedkv.protocols.peer.origin import PeerConnection
 from twistedkv.protocols.peer.pipeline import Pipeline
@@ -211,7 +211,7 @@ class Peers:
         method: str,
         path: str,
         body: bytes = b"",
-        fields: HeaderFields = (),
+        fields: FieldPairs = (),
         timeout_s: float = 5.0,
     ) -> Deferred[PeerReply]:
         link = self.links.get(member_id)
