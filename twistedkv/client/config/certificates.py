@@ -42,8 +42,7 @@ def certificates_for(port: int, host: str = "") -> Found | None:
 
 def is_plain(port: int, host: str) -> bool:
     """Whether a member is known to serve this port of a loopback ``host`` without TLS, and none with it."""
-    with_tls = (is_secure for is_secure, _ in _members(port, host))
-    return _has_proc() and next(with_tls, None) is False and not any(with_tls)
+    return _has_proc() and {is_secure for is_secure, _ in _members(port, host)} == {False}
 
 
 def _members(port: int, host: str) -> Iterator[tuple[bool, Found | None]]:
