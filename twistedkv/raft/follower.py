@@ -78,6 +78,7 @@ class Follower:
         """
         state = self._state
         response = Message(MessageType.HEARTBEAT_RESPONSE, state.leader, context=context)
+        # etcd does not use these three fields here. They say whether this node is idle, full and stuck.
         response.index = int(not state.has_clients)
         response.reject = state.is_full
         response.reject_hint = int(state.stuck is not StuckReason.NO)

@@ -43,7 +43,7 @@ class _Tag:
 
     @property
     def captures(self) -> bool:
-        """Whether the text up to its end tag is stored instead of written."""
+        """Whether this tag begins a macro or a ``set`` block, whose text is stored instead of written."""
         first_sign = next((word for word in self.words if word in ("=", "|")), "")
         return self.name == "macro" or (self.name == "set" and first_sign != "=")
 

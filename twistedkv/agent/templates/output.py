@@ -95,9 +95,9 @@ class OutputFile:
     async def _change(self, hidden: _Hidden, before: bytes | None, content: bytes) -> None:
         permissions = None if before is None else FilePermissions.of(self.path)
         is_pending = hidden.pending.exists()
-        # A first file stays once it has passed the check, because the program may need it in order to start.
+        # A new file without a predecessor stays once it has passed the check: the program may need it to start.
         may_stay = False
-        # Such a file was left by a process that was killed before the replacement.
+        # In these cases, ``hidden.old`` was left by a process that was killed before the replacement.
         if not is_pending or _is_same_file(hidden.old, self.path):
             hidden.old.unlink(missing_ok=True)
         try:

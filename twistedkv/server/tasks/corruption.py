@@ -188,10 +188,11 @@ class CorruptionCheck(MemberComparison):
     _is_holding = False
 
     def hold_entries(self) -> None:
-        """Take no entries until the data was compared with their sender's. Call this before Raft starts.
+        """Accept no entries until the leader's data was compared with this member's. Call this before Raft starts.
 
-        Members that have lost their data bootstrap a cluster with the same IDs, so Raft would accept its entries. etcd
-        compares before it starts Raft, which waits for unreachable members, and misses those that start later.
+        Members that have lost their data bootstrap a cluster with the same IDs, so Raft would accept that
+        cluster's entries. etcd compares before it starts Raft, and so waits for unreachable members, and misses those
+        that start later.
         """
         self._is_holding = True
         self._committed_at_start = self.node.log.committed

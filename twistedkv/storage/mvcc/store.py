@@ -98,7 +98,8 @@ class Store:
         self._sub = 0
         # The changes of the open transaction. They are collected only for a subscriber.
         self._changes: list[KeyChange] = []
-        self._later_changes: list[Insertion[KeyChange]] = []  # The events of its large deletes, not yet created.
+        # The events of the open transaction's large deletes, which have not been created yet.
+        self._later_changes: list[Insertion[KeyChange]] = []
         self._later_chunks: list[IndexChunk] = []  # The deleted keys of _later_changes.
         self._new_batch()
 

@@ -183,7 +183,7 @@ class RegistrationState:
     def operations(
         self, lease_id: int, long_lease_id: int, own_leases: Container[int], has_status: bool
     ) -> list[RequestOp]:
-        """The operations that have to be written, if the keys are as they are known."""
+        """The operations that bring the instance's keys from their last known state to the wanted one."""
         key, instance, report_key = self.spec.key, self.spec.instance, self.spec.report_key
         found = self._known.get(key)
         is_taken = found is not None and found.lease not in own_leases and not (self.must_overwrite and self.is_wanted)

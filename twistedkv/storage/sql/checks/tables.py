@@ -65,6 +65,6 @@ def _recreate(dialect: Dialect, connection: Connection) -> None:
     create_tables(connection, metadata.tables.values())
     connection.execute(delete(schema_version))
     connection.execute(insert(schema_version).values(version=VERSION))
-    # A view may have been dropped with its table. Without its record, the next connection creates it again.
+    # Dropping a table may drop its views. The next connection creates each view that ``view_queries`` lacks.
     views = inspect(connection).get_view_names()
     connection.execute(delete(view_queries).where(view_queries.c.name.not_in(views)))

@@ -360,7 +360,7 @@ def _kept(connection: Connection, keys_of: Query, heads: Sequence[tuple[Any, ...
 
 
 def _delete_entries(connection: Connection, spans: Sequence[tuple[object, ...]]) -> int:
-    """Delete the entries in these spans (key, last). Returns how many there were."""
+    """Delete each key's rows in ``key_revisions`` up to a revision, given as (key, last). Returns the row count."""
     if connection.dialect.supports_sane_rowcount:
         return sum(_unindex.run(connection, spans))
     count: int = sum(_count_entries.run(connection, spans))
