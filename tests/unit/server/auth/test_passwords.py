@@ -114,8 +114,10 @@ class PasswordsTests(SynchronousTestCase):
         self.right("u", b"pw", made)
         self.assertFalse(self.right("u", b"pw", self.hashed(b"other")))
         again = self.hashed(b"pw")
-        self.assertIsInstance(self.passwords.check("u", b"pw", again), Deferred)
-        self.assertIsInstance(self.passwords.check("u", b"pw", None), Deferred)
+        runs = self.threads.runs
+        self.assertTrue(self.right("u", b"pw", again))
+        self.assertFalse(self.right("u", b"pw", None))
+        self.assertEqual(self.threads.runs, runs + 2)
 
     def test_the_cache_is_per_user(self) -> None:
         """The cached result does not apply to another user with the same hash, or to parts joined differently."""
