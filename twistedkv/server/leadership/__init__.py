@@ -1,4 +1,4 @@
-"""Replaces a slow leader. DESIGN.md has the rules, under "Replace a slow leader".
+"""Replaces a slow leader. docs/reference/failures.md has the rules, under "Leadership transfers".
 
 1. :mod:`.exchange` sends reports between the voters, from which :mod:`.links` measures their round trips.
 2. On the leader, :mod:`.monitor` asks :mod:`.policy` which voters are clearly better.

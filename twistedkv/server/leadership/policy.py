@@ -1,4 +1,4 @@
-"""Decides which voters would be clearly better leaders. The functions are pure; DESIGN.md has the table of cases."""
+"""Decides which voters would be clearly better leaders. The functions are pure."""
 
 from __future__ import annotations
 
