@@ -1,5 +1,5 @@
 # The case of tests/system/monitoring/alerts_test.yml that takes long, because promtool evaluates a whole day.
-rule_files: [../../contrib/alerts.yml]
+rule_files: [../../../contrib/alerts.yml]
 evaluation_interval: 1m
 
 tests:
