@@ -131,7 +131,10 @@ class SilentMember(ObservedMemberEvents):
 
 
 class CertainClock(LeaseClock):
-    """Renews leases without asking a quorum, and does not extend them after an election."""
+    """Renews leases without asking a quorum, and extends them neither after an election nor after a pause."""
+
+    def tick(self) -> None:
+        """Notice no pause. Without an extension, the time between any two ticks would be one."""
 
     @property
     def is_certain(self) -> bool:
