@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -252,9 +253,11 @@ class LackingSafeguardTests(SeedsCase):
             outcome = try_seed(seed, without=safeguard)
             self.flushLoggedErrors()
             if outcome.has_failed:
-                self.assertRegex(outcome.summary, symptom)
-                return
-        self.fail(f"200 seeds have passed without {safeguard}")
+                if re.search(symptom, outcome.summary):
+                    return
+                # A safeguard can protect several guarantees, but it must be the cause of any other failure.
+                self.assertFalse(try_seed(seed, without=None).has_failed, outcome.summary)
+        self.fail(f"200 seeds without {safeguard} have not shown {symptom!r}")
 
     def test_late_permission_check(self) -> None:
         """A read that is only checked on arrival returns what was written after its user was shut out."""
