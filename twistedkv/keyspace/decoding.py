@@ -28,6 +28,14 @@ _NOT_LATIN_1: Final = re.compile(
 _UNUSUAL_PAIR: Final = re.compile(f"(?=[^\0-\xa0«»]{{2}})(?!{'|'.join(f'[{group}]{{2}}' for group in _GROUPS)}|(.)\\1)")
 
 
+def is_text_encoding(name: str) -> bool:
+    """Whether this names a codec for text files. Python also has others, such as hex, idna and punycode."""
+    try:
+        return bool(b"\xff".decode(name, "replace"))  # Depending on the version, punycode fails or drops the byte.
+    except (LookupError, ValueError):
+        return False
+
+
 def transcoded(data: bytes, encoding: str) -> io.BufferedReader:
     """The file in UTF-8, given the name of the text codec that it is in."""
     codec = codecs.lookup(encoding).name

@@ -36,6 +36,7 @@ from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import progress, prompting
 from twistedkv.client.transport.channel import Channel
 from twistedkv.keyspace.consulkeys import ATTRIBUTES
+from twistedkv.keyspace.decoding import is_text_encoding
 from twistedkv.keyspace.plans.kinds import ImportScope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
 from twistedkv.keyspace.prefixes import PrefixOverlap
@@ -219,11 +220,9 @@ def import_(
       tkv import .env --to=/shop/ --prune
       tkv --profile=old export | tkv --profile=new import --yes
     """
-    try:
-        b"\xff".decode("utf-8" if encoding is None else encoding, "replace")
-    except (LookupError, ValueError):  # Python also has codecs that are not for text files, such as hex and idna.
+    if encoding is not None and not is_text_encoding(encoding):
         hint = "use a name such as gbk, big5, shift_jis, euc-kr, windows-1251 or latin-1"
-        raise CommandError(f"--encoding: {encoding!r} is not a text encoding", ExitStatus.BAD_ARGUMENTS, hint) from None
+        raise CommandError(f"--encoding: {encoding!r} is not a text encoding", ExitStatus.BAD_ARGUMENTS, hint)
     source = ImportSource(file, key_bytes(old), key_bytes(old if new is None else new), nested, encoding)
     is_folder = source.new.endswith((b"/", b":")) and source.new.strip(b"/")  # An unset variable leaves only "/".
     scope = ImportScope(source.new if is_folder else b"", prune)
