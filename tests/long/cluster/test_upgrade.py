@@ -15,6 +15,7 @@ from tests.support.released.program import (
     Release110Process,
     Release120Process,
     Release130Process,
+    Release140Process,
 )
 from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 from twistedkv import __version__
@@ -105,3 +106,7 @@ class Release120UpgradeTests(UpgradeTests):
 
 class Release130UpgradeTests(UpgradeTests):
     earlier = Release130Process
+
+
+class Release140UpgradeTests(UpgradeTests):
+    earlier = Release140Process

@@ -28,8 +28,10 @@ from tests.support.released.program import (
     Release110Process,
     Release120Process,
     Release130Process,
+    Release140Process,
 )
 from tests.support.security.encryption import OLD, write_keys
+from tests.support.security.platforms import WEB, PlatformCA
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.processes import HANG_S, TLSFiles, free_ports
 from tests.support.servers.launchers.serving import HOST, request
@@ -430,4 +432,29 @@ class Release130Tests(Release120Tests):
 
 
 class EncryptedRelease130Tests(Release130Tests):
+    is_encrypted = True
+
+
+class Release140Tests(Release130Tests):
+    """The member also has the user of a workload."""
+
+    release = Release140Process.release
+
+    def setUp(self):
+        super().setUp()
+        self.earlier_admin("user", "add", WEB, "--no-password", "--prefix=shop/", "--service=shop")
+
+    def test_workload_keeps_its_permissions(self):
+        platform, file = PlatformCA.create(), self.path("platform.crt")
+        file.write_bytes(platform.pem)
+        self.old.options += (f"--workload-ca-file={file}",)
+        self.old.upgrade()
+        web = platform.issue(self.path("web"))
+        options = [f"--endpoints={self.old.endpoint}", f"--cacert={self.old.pki / 'ca.crt'}"]
+        options += [f"--cert={web.certificate}", f"--key={web.key}"]
+        self.assertEqual(self.run_command(*options, "put", "shop/a", "x").stdout, "OK\n")
+        self.assertIn("permission denied", self.run_command(*options, "put", "bank/a", "x", status=1).stderr)
+
+
+class EncryptedRelease140Tests(Release140Tests):
     is_encrypted = True

@@ -29,6 +29,7 @@ COMMITS: Final = {
     "1.1.0": "ae6109bc",
     "1.2.0": "367bc753",
     "1.3.0": "677a3083",
+    "1.4.0": "51d5868e",
 }
 _EXTRAS: Final = ("mysql", "postgres")  # pip only warns of one that a release lacks.
 _INSTALL_TIMEOUT_S: Final = 900
@@ -103,6 +104,12 @@ class Release130Process(EarlierProcess):
     """A member that runs 1.3.0 until :meth:`upgrade`. Its agents also store boot IDs, and the capitals of nodes."""
 
     release = "1.3.0"
+
+
+class Release140Process(EarlierProcess):
+    """A member that runs 1.4.0 until :meth:`upgrade`. Its users can also be workloads, named by their SPIFFE ID."""
+
+    release = "1.4.0"
 
 
 PROCESSES: Final = {kind.release: kind for kind in (EarlierProcess, *EarlierProcess.__subclasses__())}
