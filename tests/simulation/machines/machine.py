@@ -112,6 +112,9 @@ class Machine:
     def start(self) -> None:
         """Start a process, unless one is running."""
         if self.process is None and not (self.removed or self.retired):
+            if self.graveyard:
+                # The call in which a process is killed runs to its end, and may take the lock again.
+                self.graveyard[-1].release_lock()
             self.lives += 1
             self.world.note("start", self.member_id, self.lives)
             self.process = Process(self)

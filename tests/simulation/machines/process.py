@@ -99,8 +99,12 @@ class Process:
             socket.loseConnection()
         if self._member is not None:
             self._member.cluster.replication.stop()  # closes files
+        self.release_lock()
+
+    def release_lock(self) -> None:
+        """Release the lock on the data directory, as the kernel does for a process that has ended."""
         if "data-directory" in self.service.namedServices:
-            self.service.getServiceNamed("data-directory").stopService()  # the kernel releases the lock
+            self.service.getServiceNamed("data-directory").stopService()
 
     def _failed(self, error: BaseException) -> None:
         """End the process, whose member could not start or had to stop. Its supervisor starts another one."""
