@@ -6,6 +6,7 @@ import contextlib
 import os
 import threading
 from collections.abc import Callable
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,8 @@ from tests.support.members.workers import WAIT_S
 from tests.support.security.encryption import NEW, write_keys
 from twistedkv import embed
 from twistedkv.app.service import MemberService
+from twistedkv.scheduling.deferreds import first_of
+from twistedkv.server.persistence.worker import StorageWorker
 
 # All but "standby" and "last-index", which need PostgreSQL.
 CHILDREN = [
@@ -159,6 +162,31 @@ class ServiceTests(TestCase):
             await self.assert_closes(member, before, name)
             self.failureResultOf(ready, CancelledError)
             self.assertNoResult(failed)
+
+    async def test_stop_during_each_storage_call_of_the_start(self) -> None:
+        """What a storage thread opens after the start was cancelled is closed, too."""
+        run = StorageWorker.run
+
+        def counted(worker: StorageWorker, blocking: Callable[..., Any], *args: Any, **named: Any) -> Deferred[Any]:
+            is_chosen = next(numbers) == chosen
+
+            def call() -> Any:
+                if is_chosen:
+                    reactor.callFromThread(reached.callback, None)  # It arrives before the result.
+                return blocking(*args, **named)
+
+            return run(worker, call)
+
+        self.patch(StorageWorker, "run", counted)
+        for chosen in count():
+            member, numbers, reached = self.member(storage=None), count(), Deferred[None]()
+            before = resources(member)
+            member.startService()
+            is_ready = await first_of(reached, member.when_ready())
+            await self.assert_closes(member, before, f"call {chosen}")
+            if is_ready:
+                break
+        self.assertGreater(chosen, 5)
 
     async def test_children_that_start_partly(self) -> None:
         """A child that fails in the middle of its own start closes what it has opened until then."""

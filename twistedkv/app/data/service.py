@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IDelayedCall
 from twisted.logger import Logger
 
@@ -191,8 +191,19 @@ class StorageService(Service):
     async def _open_wal(
         self, location: WALLocation, opener: Callable[[], tuple[DurableWAL, RecoveredLog]] | None = None
     ) -> _OpenWAL:
-        with self._while_loading():
-            wal, recovered = await self.wal_worker.run(opener or location.open)
+        opened: list[tuple[DurableWAL, RecoveredLog]] = []
+
+        def close_opened() -> None:
+            for wal, _ in opened:
+                wal.close()
+
+        try:
+            with self._while_loading():
+                await self.wal_worker.run(lambda: opened.append((opener or location.open)()))
+        except CancelledError:
+            self.wal_worker.run(close_opened)  # The thread may still open and lock it. The stop waits for this call.
+            raise
+        wal, recovered = opened[0]
         self._wal = wal
         self._repair.note_wal(wal)
         return _OpenWAL(location, wal, recovered)
