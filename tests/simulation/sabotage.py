@@ -270,6 +270,18 @@ def _renew_and_shorten(leases: LeaseClock, lease_id: int) -> int | None:
     return ttl_s
 
 
+_running_s = LeaseClock._running_s
+
+
+def _restart_after_pause(leases: LeaseClock) -> float:
+    """Gives each lease its full TTL again after a pause."""
+    paused_s, now_s = leases._paused_s, _running_s(leases)
+    if leases._paused_s > paused_s:
+        for lease in leases.lessor:
+            leases._deadlines.set(lease.id, max(leases._end_s(lease), now_s + lease.ttl_s))
+    return now_s
+
+
 _take_durable = RaftNode.take_durable
 
 
@@ -357,6 +369,7 @@ LACKING: dict[str, partial[MonkeyPatcher]] = {
         "no-repeat-after-snapshots": [(ProposalQueue, "restored", ProposalQueue.term_began)],
         "no-repeat-of-expiries": [(ProposalQueue, "_enqueue", _enqueue_as_repeatable)],
         "extension-after-renewals": [(LeaseClock, "renew", _renew_and_shorten)],
+        "deadlines-after-pauses": [(LeaseClock, "_running_s", _restart_after_pause)],
         "read-for-unknown-leases": [(PrimaryLessor, "_rule_out_successor", PrimaryLessor.until_certain)],
         "sync-before-applying": [(RaftNode, "take_durable", _take_unwritten)],
         "early-commits-in-reads": [

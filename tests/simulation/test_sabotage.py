@@ -1,4 +1,4 @@
-"""The faulty members of the long tests can still be built, and those that misuse early commits are detected."""
+"""The faulty members of the long tests can still be built, and those that misuse early commits or pauses are detected."""
 
 from __future__ import annotations
 
@@ -60,10 +60,7 @@ class SabotageTests(SynchronousTestCase):
         self.assertEqual(wrong, [])
 
 
-@slow
-class EarlyCommitTests(SeedsCase):
-    """A follower may apply an entry before its leader has committed it."""
-
+class SafeguardCase(SeedsCase):
     def assert_noticed(self, safeguard: str, symptom: str, **changes: Any) -> None:
         for seed in _SEEDS:
             try:
@@ -73,6 +70,18 @@ class EarlyCommitTests(SeedsCase):
                 self.assertRegex(str(violation.__cause__), symptom)
                 return
         self.fail(f"{_SEEDS} have passed without {safeguard}")
+
+
+@slow
+class PauseTests(SafeguardCase):
+    def test_restart_of_the_leases(self) -> None:
+        pauses = {"size": 1, "faults": ("pause",), "fault_pause_s": 2.0, "owners": 3, "is_unequal": False}
+        self.assert_noticed("deadlines-after-pauses", "after its time", **pauses)
+
+
+@slow
+class EarlyCommitTests(SafeguardCase):
+    """A follower may apply an entry before its leader has committed it."""
 
     def test_sound_members_pass(self) -> None:
         """Clients ask about keys and leases before the leader has committed their changes."""

@@ -454,6 +454,7 @@ def _build_requests(
         halt=lifecycle.halt,
         slicer=host.slicer,
         ownership=wal.writer.ownership,
+        is_wal_unavailable=lambda: wal.writer.unavailable,
     )
     encoder = ResponseEncoder(cluster.header, config.max_request_bytes + GRPC_OVERHEAD_BYTES)
     hub = WatchHub(

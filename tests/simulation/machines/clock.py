@@ -125,11 +125,18 @@ class ProcessTime:
         self.listening: dict[int, ServerFactory] = {}  # by port
         self.held: list[Any] = []  # calls that became due during a pause
         self._pauses = 0  # number of current pauses
+        self._paused_since_s = 0.0  # the beginning of the first of them
+        self._paused_s = 0.0  # the total of the pauses that have ended
 
     @property
     def paused(self) -> bool:
         """Whether the process is paused, as by SIGSTOP. The time continues."""
         return self._pauses > 0
+
+    @property
+    def running_s(self) -> float:
+        """The time on a clock that stops during pauses."""
+        return (self._paused_since_s if self.paused else self.clock.rightNow) - self._paused_s
 
     def seconds(self) -> float:
         """See :class:`IReactorTime`."""
@@ -151,7 +158,7 @@ class ProcessTime:
 
     def pause_for(self, seconds: float) -> None:
         """Pause the process. Pauses may overlap."""
-        self._pauses += 1
+        self._pause()
         self.clock.callLater(seconds, self._resume)
 
     def pause_while(self, condition: Callable[[], bool]) -> None:
@@ -163,7 +170,7 @@ class ProcessTime:
             else:
                 self._resume()
 
-        self._pauses += 1
+        self._pause()
         look()
 
     def listenTCP(self, port: int, factory: ServerFactory, backlog: int, interface: str) -> Listener:
@@ -171,10 +178,16 @@ class ProcessTime:
         self.listening[port] = factory
         return Listener(partial(self.listening.pop, port))
 
+    def _pause(self) -> None:
+        if not self._pauses:
+            self._paused_since_s = self.clock.rightNow
+        self._pauses += 1
+
     def _resume(self) -> None:
         self._pauses -= 1
         self.resumed_s = self.clock.rightNow
         if not self._pauses:
+            self._paused_s += self.resumed_s - self._paused_since_s
             held, self.held = self.held, []
             self.clock.give_back(held)
 

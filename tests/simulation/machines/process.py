@@ -9,6 +9,7 @@ from typing import Any
 from twisted.internet.interfaces import IProtocol
 from twisted.python.failure import Failure
 
+from tests.simulation.checks.deadlines import LatestDeadlines
 from tests.simulation.checks.raft import AppliedResult, Watched
 from tests.simulation.checks.truth import Violation
 from tests.simulation.machines.clock import PowerCut, ProcessTime
@@ -152,6 +153,7 @@ class Process:
         self.first_log_end = member.wal.node.log.last_index
         self._watched = Watched(self.machine.name, member.cluster.member_id)
         self._watched.written = self.first_log_end
+        self._deadlines = LatestDeadlines(member, self.time)
         member.state.applier.outcome = self._outcome
         member.events.applied_one = self._applied_one
         member.events.has_loaded = self.has_loaded
@@ -174,6 +176,7 @@ class Process:
         if member is None:
             return
         self._checked(self._checks.looks_like, self._watched, member)
+        self._checked(self._deadlines.check)
         installing = member.installer.busy
         if installing and not self._was_installing:
             self._world.note("install", self.machine.member_id)
@@ -183,6 +186,7 @@ class Process:
     def _renew(self, member: Member, lease_id: int) -> int | None:
         leases = member.requests.leases
         ttl_s = type(leases).renew(leases, lease_id)
+        self._deadlines.renewed(lease_id)
         if ttl_s is not None:
             self._checks.commit_at_renewal.setdefault(lease_id, member.wal.node.commit)
         return ttl_s

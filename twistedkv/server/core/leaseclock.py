@@ -14,10 +14,9 @@ It also misses what the new one does. So a leader calls a lease expired or unkno
 renewal waits until the lease's checkpoint is cleared. It may still renew a revoked lease, and show its former keys: no
 lease protects its holder from a revocation.
 
-A leader that has not run for an election timeout could not read the renewals that were sent meanwhile. So it restarts
-the leases as a new leader does, but each only once between two of its renewals. The deadlines are on a clock that omits
-most of such a pause. With an election timeout of 1 s, a lease of 8 s has 9 s left after a pause of 12 s. If it is not
-renewed, each further pause counts as 0.25 s of those, so it expires even if the leader does nothing but pause.
+A leader cannot accept renewals while it does not run, or while the database with its WAL is unavailable. So the
+deadlines are on a clock that omits such outages, and most of any pause of at least an election timeout. If that is 1 s,
+a lease with 8 s left has 7.75 s left after a pause of 12 s. So it expires even if the leader does nothing but pause.
 
 Work on all leases runs in slices. Until a new leader's pass has reached a lease, the lease's deadline is computed from
 the time at which the leader began.
@@ -70,6 +69,7 @@ class LeaseClock:
         checkpoints: whether to replicate the remaining TTLs regularly, so that a new leader does not restart long
             leases with their full TTL.
         ownership: the ownership of this member's WAL; None if no other process can take the WAL over.
+        is_wal_unavailable: whether the WAL's server has failed. That can be known before the ownership is in doubt.
     """
 
     lessor: Lessor
@@ -81,7 +81,8 @@ class LeaseClock:
     checkpoints: bool
     halt: Callable[[Failure], None]
     slicer: Slicer
-    ownership: WALOwnership | None = None
+    ownership: WALOwnership | None
+    is_wal_unavailable: Callable[[], bool]
 
     def __post_init__(self) -> None:
         self.leading = False
@@ -94,7 +95,6 @@ class LeaseClock:
         self._restarted_s = 0.0  # When this member began to lead, plus the extension.
         self._ran_s: float | None = None  # When the clock was last read; None before the first tick.
         self._paused_s = 0.0  # How far the deadlines' clock is behind ``now_s``.
-        self._resumed: set[int] = set()  # The leases that were restarted after a pause, and not renewed since.
         self._confirmed_s: float | None = None  # When a quorum last confirmed this member as leader.
         self._waiting: dict[int, DeferredGroup[None]] = {}  # The waiting requests by lease ID; see when_revoked().
         self._checkpointing: set[int] = set()  # The leases in a checkpoint that is proposed, but not applied yet.
@@ -170,19 +170,9 @@ class LeaseClock:
             if idle_s >= self.extension_s and self.leading and self.lessor:
                 _log.warn("the leader has not run for {seconds:.1f} s; extending its leases", seconds=idle_s)
                 self._paused_s += idle_s - PAUSE_TIMEOUTS * self.extension_s
-                self._run(self._resume_all(self._deadlines, now_s - self._paused_s)).addErrback(self.halt)
+            elif self.ownership is not None and (self.is_wal_unavailable() or not self.ownership.is_certain):
+                self._paused_s += idle_s
         return now_s - self._paused_s
-
-    def _resume_all(self, deadlines: LeaseDeadlines, resumed_s: float) -> Steps[None]:
-        for leases in in_slices(list(self.lessor), self.slicer.size.items):
-            if deadlines is not self._deadlines:
-                return
-            for lease in leases:
-                # An expired lease stays so, because its revocation may have been proposed.
-                if lease.id in self.lessor and lease.id not in self._resumed and self.remaining_s(lease.id) > 0:
-                    self._resumed.add(lease.id)
-                    deadlines.set(lease.id, max(self._end_s(lease), resumed_s + self.extension_s + lease.initial_s))
-            yield
 
     def _drop_deadlines(self) -> None:
         def free(deadlines: LeaseDeadlines) -> Steps[None]:
@@ -190,7 +180,7 @@ class LeaseClock:
                 deadlines.forget_some(self.slicer.size.items)
                 yield
 
-        old, self._deadlines, self._resumed = self._deadlines, LeaseDeadlines(), set()
+        old, self._deadlines = self._deadlines, LeaseDeadlines()
         if len(old) > self.slicer.size.items:
             self._run(free(old)).addErrback(self.halt)
 
@@ -231,7 +221,6 @@ class LeaseClock:
     def _revoked(self, lease: StoredLease) -> None:
         """Remove the deadline, and continue the requests that wait for the revocation."""
         self._deadlines.forget(lease.id)
-        self._resumed.discard(lease.id)
         if requests := self._waiting.pop(lease.id, None):
             requests.fire(None)
 
@@ -254,7 +243,6 @@ class LeaseClock:
         if end_s <= now_s:
             return None
         self._deadlines.set(lease_id, max(end_s, now_s + lease.ttl_s))
-        self._resumed.discard(lease_id)
         if lease.remaining_ttl_s or lease_id in self._checkpointing:
             return None
         self.renewed += 1
@@ -270,8 +258,7 @@ class LeaseClock:
 
     def remaining_s(self, lease_id: int) -> float:
         """Time until an existing lease expires; 0 or less until an expired one is revoked."""
-        now_s = self._running_s()  # This comes first, because it may extend the lease.
-        return self._end_s(self.lessor.get(lease_id)) - now_s
+        return self._end_s(self.lessor.get(lease_id)) - self._running_s()
 
     def by_end(self) -> Steps[Iterator[int]]:
         """Sort the ids of the leases that exist at the first slice by expiry, or by TTL if this member does not lead.

@@ -49,6 +49,8 @@ class LeaseClockTests(SynchronousTestCase):
             checkpoints,
             self.failures.append,
             self.slicer,
+            None,
+            lambda: False,
         )
 
     def propose(self, request: InternalRaftRequest) -> Deferred[bytes]:
@@ -74,16 +76,16 @@ class LeaseClockTests(SynchronousTestCase):
             self.pass_s(0.1)
             self.leases.tick()
 
-    def test_pause_restarts_the_leases(self) -> None:
+    def test_pause_counts_as_a_quarter_of_an_election_timeout(self) -> None:
         """It does not matter whether a renewal, a query or the check for expired leases comes first."""
         firsts = (lambda: self.leases.renew(7), lambda: self.leases.remaining_s(7), lambda: self.clock.advance(12))
         self.lessor.grant(7, 8)
-        for first in firsts:
+        for first, remaining_s in zip(firsts, (8, 0.75, 0.75), strict=True):
             self.assertEqual(self.leases.renew(7), 8)
             self.run_s(7)
             self.now_s += 12
             first()
-            self.assertAlmostEqual(self.leases.remaining_s(7), 9)
+            self.assertAlmostEqual(self.leases.remaining_s(7), remaining_s)
         self.assertEqual(self.revoked(), [])
 
     def test_short_pause_changes_nothing(self) -> None:
@@ -98,13 +100,13 @@ class LeaseClockTests(SynchronousTestCase):
             self.run_s(5)
             self.now_s += pause_s
             self.leases.tick()
-        self.assertAlmostEqual(self.leases.remaining_s(7), 61 - 5 - 0.25)
+        self.assertAlmostEqual(self.leases.remaining_s(7), 60 - 2 * (5 + 0.25))
 
     def test_dead_client_loses_its_lease_in_endless_pauses(self) -> None:
         self.lessor.grant(7, 8)
         self.lessor.grant(8, 8)
         self.leases.tick()
-        for _ in range(36):
+        for _ in range(31):
             self.pass_s(2, 2)
             self.assertEqual((self.leases.renew(8), self.revoked()), (8, []))
         self.pass_s(2, 2)
@@ -124,7 +126,7 @@ class LeaseClockTests(SynchronousTestCase):
         self.now_s += 12
         self.assertAlmostEqual(self.leases.remaining_s(20), 5.75)
         self.pass_s(0.5, 0.01)
-        self.assertAlmostEqual(self.leases.remaining_s(20), 5.5)
+        self.assertAlmostEqual(self.leases.remaining_s(20), 5.25)
 
     def test_a_lease_is_revoked_soon_after_its_time_and_never_before(self) -> None:
         """A lease that is not renewed is revoked within half a second of its deadline."""

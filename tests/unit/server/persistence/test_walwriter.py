@@ -120,6 +120,41 @@ class SoleMemberTests(MemberCase):
         worker.release()
         self.assertFalse(writer.unavailable)
 
+    def test_an_outage_does_not_count_against_leases(self) -> None:
+        """The server may refuse while its last answer is still recent, or give no answer at all."""
+        leases, worker = self.member.requests.leases, self.station.wal_worker
+        self.grant(7, 8)
+        self.clock.advance(0)
+        self.log.error = WALUnavailableError("connection refused")
+        self.clock.pump([0.1] * 10)
+        remaining_s = leases.remaining_s(7)
+        self.assertTrue(self.log.is_owned)
+        self.clock.pump([0.1] * 120)
+        self.assertAlmostEqual(leases.remaining_s(7), remaining_s)
+        self.log.error = None
+        self.clock.pump([0.1] * 10)
+        remaining_s = leases.remaining_s(7)
+        worker.held, self.log.is_owned = True, False
+        self.clock.pump([0.1] * 120)
+        worker.release()
+        self.assertAlmostEqual(leases.remaining_s(7), remaining_s)
+        self.assertEqual(leases.renew(7), 8)
+
+    def test_a_dead_lease_expires_although_outages_recur(self) -> None:
+        """The server is away for three of every four seconds. Only the fourth counts."""
+        self.grant(7, 8)
+        self.grant(8, 8)
+        self.clock.advance(0)
+        exists = []
+        for _ in range(10):
+            self.log.error, self.log.is_owned = WALUnavailableError("connection refused"), False
+            self.clock.pump([0.1] * 30)
+            self.log.error = None
+            self.clock.pump([0.1] * 10)
+            self.assertEqual(self.member.requests.leases.renew(8), 8)
+            exists.append(7 in self.member.state.applier.lessor)
+        self.assertEqual((exists[:7], exists[-1]), ([True] * 7, False))
+
     def test_it_has_no_leader_meanwhile(self) -> None:
         """While the server does not answer, clients that require a leader switch to another process."""
         changes: list[bool] = []
