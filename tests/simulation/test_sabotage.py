@@ -1,4 +1,4 @@
-"""The faulty members of the long tests can still be built, and those that misuse early commits or pauses are detected."""
+"""The faulty members of the long tests can still be built, and some of them are detected in short runs."""
 
 from __future__ import annotations
 

@@ -34,6 +34,9 @@ class AppendedFile:
             to keep. 0 means no limit.
         restricts: make an existing file private if everybody has access to it.
         owner: the user that this process is about to become. It gets a new file, because logrotate copies the owner.
+
+    Attributes:
+        external_rotations: how often this object has found that something else had moved or truncated the file.
     """
 
     def __init__(
@@ -46,7 +49,7 @@ class AppendedFile:
         self._lock = RLock()
         self._size_bytes = 0
         self._begun = b""  # The part of a line with which the file ends after a failed write.
-        self._was_rotated = False  # Whether another program has rotated the file since the last call of rotate().
+        self.external_rotations = 0
         self._is_outdated = False  # Whether the new file could not be opened.
         if owner >= 0:
             with suppress(OSError), open(path, "xb", opener=opener) as created:
@@ -62,7 +65,7 @@ class AppendedFile:
         """
         encoded = data.encode() if isinstance(data, str) else data
         with self._lock:
-            self._follow()
+            self.follow()
             if self._max_bytes and self._size_bytes >= self._max_bytes:
                 self._begin_next()
             skipped_bytes = len(self._begun) if encoded.startswith(self._begun) else 0
@@ -88,13 +91,32 @@ class AppendedFile:
     def flush(self) -> None:
         """Do nothing, because there is no buffer."""
 
-    def rotate(self) -> None:
-        """Start a new file. The old one gets the suffix ``.1``, unless logrotate has just left an empty file."""
+    def follow(self) -> None:
+        """Notice a rotation by another program, and open the new file."""
         with self._lock:
-            self._follow()
-            if self._size_bytes or not self._was_rotated:
-                self._begin_next()
-            self._was_rotated = False
+            ours = os.fstat(self._descriptor)
+            if ours.st_size < self._size_bytes or is_emptied(ours, self._opened):
+                self.external_rotations += 1
+                self._begun = b""
+            self._size_bytes = ours.st_size
+            if not self._is_moved(ours):
+                return
+            if not self._is_outdated:
+                self.external_rotations += 1
+                if not os.access(self._path, os.W_OK):
+                    time.sleep(CREATE_WAIT_S)  # noqa: TID251 - any thread may log, and this happens once in a rotation
+            try:
+                self._reopen()
+            except OSError as error:
+                if not self._is_outdated:
+                    self._is_outdated = True  # This comes first, because the message may be written to this file.
+                    reason = f"{error.strerror}{ownership_advice(error)}"
+                    _log.error("cannot open {path}; still writing to the old file: {why}", path=self._path, why=reason)
+
+    def rotate(self) -> None:
+        """Start a new file. The old one gets the suffix ``.1``."""
+        with self._lock:
+            self._begin_next()
 
     def close(self) -> None:
         """Close the file."""
@@ -110,7 +132,7 @@ class AppendedFile:
     def _open(self) -> int:
         # In a directory like /tmp, Linux refuses O_CREAT for another user's file.
         descriptor = opener(self._path, _APPEND if os.path.exists(self._path) else _APPEND | os.O_CREAT)
-        found = os.fstat(descriptor)
+        found = self._opened = os.fstat(descriptor)
         self._size_bytes = found.st_size
         if self._restricts and stat.S_ISREG(found.st_mode) and found.st_mode & stat.S_IRWXO:
             with suppress(OSError):
@@ -122,26 +144,7 @@ class AppendedFile:
         self._is_outdated = False
         self._close(former)
 
-    def _follow(self) -> None:
-        """Notice a rotation by another program."""
-        ours = os.fstat(self._descriptor)
-        if ours.st_size < self._size_bytes:
-            self._was_rotated, self._begun = True, b""
-        self._size_bytes = ours.st_size
-        if not self._was_moved(ours):
-            return
-        self._was_rotated = True
-        if not self._is_outdated and not os.access(self._path, os.W_OK):
-            time.sleep(CREATE_WAIT_S)  # noqa: TID251 - any thread may log, and this happens once in a rotation
-        try:
-            self._reopen()
-        except OSError as error:
-            if not self._is_outdated:
-                self._is_outdated = True  # This comes first, because the message may be written to this file.
-                reason = f"{error.strerror}{ownership_advice(error)}"
-                _log.error("cannot open {path}; still writing to the old file: {why}", path=self._path, why=reason)
-
-    def _was_moved(self, ours: os.stat_result) -> bool:
+    def _is_moved(self, ours: os.stat_result) -> bool:
         try:
             found = os.stat(self._path)
         except FileNotFoundError:
@@ -170,6 +173,11 @@ class AppendedFile:
             os.rename(f"{path}.rotating", f"{path}.1")
             self._reopen()
             os.fchmod(self._descriptor, stat.S_IMODE(ours.st_mode))
+
+
+def is_emptied(found: os.stat_result, earlier: os.stat_result) -> bool:
+    """Whether a file was truncated since ``earlier``, and is still empty. It may have been empty before."""
+    return stat.S_ISREG(found.st_mode) and not found.st_size and found.st_mtime_ns != earlier.st_mtime_ns
 
 
 def write_all(descriptor: int, data: bytes) -> None:

@@ -23,28 +23,22 @@ class AppendedFileTests(SynchronousTestCase):
         return {path.name: path.read_text() for path in self.path.parent.iterdir()}
 
     def test_copytruncate(self) -> None:
-        """The file starts at its beginning, and logrotate's signal does not rotate it again."""
+        """The file starts at its beginning."""
         os.truncate(self.path, 0)
-        self.file.rotate()
         self.file.write("second")
-        self.assertEqual(self.contents(), {"log": "second"})
+        self.assertEqual((self.contents(), self.file.external_rotations), ({"log": "second"}, 1))
 
     def test_create(self) -> None:
-        """The new file is used at once. Logrotate's signal does not rotate it again, but a later one does."""
+        """The new file is used at once."""
         self.path.rename(f"{self.path}.1")
         self.path.touch()
-        self.file.rotate()
         self.file.write("second")
-        self.assertEqual(self.contents(), {"log": "second", "log.1": "first"})
-        self.file.rotate()
-        self.assertEqual(self.contents(), {"log": "", "log.1": "second", "log.2": "first"})
+        self.assertEqual((self.contents(), self.file.external_rotations), ({"log": "second", "log.1": "first"}, 1))
 
-    def test_signal_after_a_rotation_without_one(self) -> None:
-        self.path.rename(f"{self.path}.1")
-        self.path.touch()
-        self.file.write("second")
+    def test_own_rotation(self) -> None:
         self.file.rotate()
-        self.assertEqual(self.contents(), {"log": "", "log.1": "second", "log.2": "first"})
+        self.file.write("second")
+        self.assertEqual((self.contents(), self.file.external_rotations), ({"log": "second", "log.1": "first"}, 0))
 
     def test_maximum_age(self) -> None:
         """A rotation deletes older files, but only its own."""
@@ -60,7 +54,7 @@ class AppendedFileTests(SynchronousTestCase):
         self.path.rename(f"{self.path}.1")
         self.path.mkdir()
         with capturedLogs() as events:
-            self.file.rotate()
+            self.file.follow()
             self.file.write(" second")
         self.assertEqual(len(events), 1)
         self.path.rmdir()

@@ -80,6 +80,16 @@ class AuditLogService(Service):
         """The size of the lines that were accepted, but are not in the file yet."""
         return self._queued_bytes + len(self._rest)
 
+    @property
+    def external_rotations(self) -> int:
+        """See :class:`AppendedFile`."""
+        return self._output.external_rotations if self.running and isinstance(self._output, AppendedFile) else 0
+
+    def reopen(self) -> None:
+        """Continue in the new file if the old one was moved, without waiting for the next line."""
+        if self.running and isinstance(self._output, AppendedFile):
+            self._worker.run(self._output.follow).addErrback(self._failed)
+
     def collect(self) -> Iterator[Metric]:
         """The metrics of the lines that are not in the file."""
         text = "Size of the lines that wait to be written to the audit log."

@@ -1,4 +1,8 @@
-"""The process's log: filtered by level, and rotated on SIGHUP if it is a file."""
+"""The process's log: filtered by level, and rotated on SIGHUP if it is a file.
+
+Once another program has moved or truncated any log of the process, the signal only reopens the logs, until the restart.
+logrotate may send it once for each file, and at any time, so no later signal can be told from a request to rotate.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +10,7 @@ import json
 import os
 import re
 import signal
+import stat
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
@@ -14,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from threading import RLock
 from types import FrameType
-from typing import Any, TextIO, cast
+from typing import TYPE_CHECKING, Any, TextIO, cast
 
 from twisted.internet.interfaces import IReactorFromThreads
 from twisted.logger import (
@@ -23,6 +28,7 @@ from twisted.logger import (
     ILogObserver,
     LegacyLogObserverWrapper,
     LogEvent,
+    Logger,
     LogLevelFilterPredicate,
     LogPublisher,
     PredicateResult,
@@ -35,10 +41,15 @@ from zope.interface import provider
 from twistedkv.app.process.logstream import LogStream
 from twistedkv.app.process.systemd import JOURNAL, JournalObserver, is_journal, with_priority
 from twistedkv.config.options import JSON, Config
-from twistedkv.files.logs import AppendedFile
+from twistedkv.files.logs import AppendedFile, is_emptied
+
+if TYPE_CHECKING:
+    from twistedkv.app.member.auditfile import AuditLogService
 
 _DAEMON_LOG = "twistd.log"  # twisted/scripts/_twistd_unix.py, UnixAppLogger
 _PORT_MESSAGE = re.compile(r"twistedkv starting on |\((TCP|UNIX) Port .* Closed\)")  # twisted/internet/tcp.py, unix.py
+
+_log = Logger()
 
 
 class _LevelFilter(LogLevelFilterPredicate):
@@ -80,7 +91,9 @@ class ProcessLog:
         self._journal = journal
         self._owner = -1 if owner is None else owner
         self._files: list[AppendedFile] = []
-        self._audit_version: tuple[int, int] | None = None  # The audit log's inode and time of modification.
+        self._audit_file: os.stat_result | None = None  # See note_audit_log().
+        self._audit_rotations = 0  # The member counts these rotations as external, too.
+        self._only_reopens = False
         self._streams: list[LogStream] = []
         self._previous: dict[int, Any] = {}  # The handlers from before watch(), by signal.
         self._writing = RLock()  # All threads log.
@@ -142,18 +155,18 @@ class ProcessLog:
         return file
 
     def note_audit_log(self) -> None:
-        """Remember the audit log's state, so that :meth:`rotate` can tell whether another program has emptied it."""
+        """Remember the audit log's state, so that :meth:`rotate` can tell whether another program has rotated it."""
         with suppress(OSError):
-            found = os.stat(self._config.audit_log)
-            self._audit_version = found.st_ino, found.st_mtime_ns
+            self._audit_file = os.stat(self._config.audit_log)
 
-    def watch(self, reactor: IReactorFromThreads) -> None:
-        """Rotate a log file on SIGHUP, and on SIGUSR1 as twistd does. Earlier handlers are still called."""
+    def watch(self, reactor: IReactorFromThreads, audit_log: Callable[[], AuditLogService | None]) -> None:
+        """Call :meth:`rotate` on SIGHUP, and on SIGUSR1 as twistd does. Earlier handlers are still called."""
+        self.note_audit_log()
         if not self._files:
             return  # Without a file, SIGHUP means that the terminal was closed.
 
         def rotate(number: int, frame: FrameType | None) -> None:
-            reactor.callFromThread(self.rotate)
+            reactor.callFromThread(lambda: self.rotate(audit_log()))
             if callable(previous := self._previous.get(number)):
                 previous(number, frame)
 
@@ -168,19 +181,41 @@ class ProcessLog:
             if handler is not None:  # None stands for a handler that was not installed from Python
                 signal.signal(number, handler)
 
-    def rotate(self) -> None:
-        """Start new files, except where logrotate has just left an empty one; see :meth:`AppendedFile.rotate`."""
-        path, noted = self._config.audit_log, self._audit_version
-        self.note_audit_log()
-        with suppress(OSError):
-            was_rotated = not os.path.getsize(path) and self._audit_version != noted and os.path.exists(f"{path}.1")
-            if os.path.isfile(path) and not was_rotated:
-                with closing(AppendedFile(path, restricts=True)) as audit_log:
-                    audit_log.rotate()  # The member notices that its file was moved.
-                self.note_audit_log()
+    def rotate(self, audit_log: AuditLogService | None = None) -> None:
+        """Start new files, or only reopen them. ``audit_log`` is None while the member has not opened it."""
         with self._writing:
             for file in self._files:
-                file.rotate()
+                file.follow()
+            if not self._only_reopens and self._has_external_rotation(audit_log):
+                self._only_reopens = True
+                _log.info("another program has rotated a log; from now on, a signal only reopens the logs")
+            if not self._only_reopens:
+                self._start_new_files()
+        if audit_log is not None:
+            audit_log.reopen()
+
+    def _has_external_rotation(self, audit_log: AuditLogService | None) -> bool:
+        if (noted := self._audit_file) is not None and stat.S_ISREG(noted.st_mode):
+            try:
+                found = os.stat(self._config.audit_log)
+            except OSError:
+                return True
+            if not os.path.samestat(found, noted) or is_emptied(found, noted):
+                return True
+        # New lines hide a truncation from the check above, but the member has noticed it before it wrote them.
+        if audit_log is not None and audit_log.external_rotations > self._audit_rotations:
+            return True
+        return any(file.external_rotations for file in self._files)
+
+    def _start_new_files(self) -> None:
+        for file in self._files:
+            file.rotate()
+        if os.path.isfile(path := self._config.audit_log):
+            # This uses a second object, because a write that hangs holds the lock of the member's.
+            with suppress(OSError), closing(AppendedFile(path, restricts=True)) as audit_file:
+                audit_file.rotate()
+            self._audit_rotations += 1
+            self.note_audit_log()
 
 
 def json_line(event: LogEvent) -> str:

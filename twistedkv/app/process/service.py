@@ -90,7 +90,7 @@ class MemberProcess(MultiService):
             faulthandler.enable(sys.__stderr__)  # This prints the stacks when systemd's watchdog sends SIGABRT.
         self._reactor.callWhenRunning(self._startup.end_on_sigterm, self._reactor)
         if self._log_output is not None:
-            self._log_output.watch(self._reactor)
+            self._log_output.watch(self._reactor, lambda: self._member.namedServices.get("audit-log"))
         self._member.when_waiting().addCallback(self._started, "standby", "standby: another process serves this member")
         ready = self._member.when_ready()
         ready.addCallbacks(self._started, lambda _: None, ("member", "serving clients"))  # _failed handles failures

@@ -9,6 +9,7 @@ import signal
 import sys
 from collections.abc import Callable
 from importlib import import_module
+from itertools import product
 from pathlib import Path
 from threading import Thread
 from typing import Any
@@ -39,6 +40,92 @@ class _SignalReactor(MemoryReactorClock):
 
     def callFromThread(self, callable: Callable[..., object], *args: object, **kwargs: object) -> None:
         self.callLater(0, callable, *args, **kwargs)
+
+
+class ExternalRotationTests(SynchronousTestCase):
+    """Once another program has rotated either log, no signal renames a file."""
+
+    def start(self, *, is_standby=False):
+        self.directory = Path(self.mktemp())
+        self.directory.mkdir()
+        self.paths = [self.directory / "audit", self.directory / "server"]
+        for path in self.paths:
+            path.touch()
+            os.utime(path, (0, 0))
+        self.audit_log = (
+            None if is_standby else AuditLogService(str(self.paths[0]), InlineWorker(), MemoryReactorClock())
+        )
+        if self.audit_log is not None:
+            self.audit_log.startService()
+            self.addCleanup(self.audit_log.stopService)
+        self.log = ProcessLog(load_config({"audit-log": str(self.paths[0])}, {}), str(self.paths[1]))
+        self.observer = self.log.observer()
+        self.addCleanup(self.log._files[0].close)
+        self.log.note_audit_log()
+
+    def write(self):
+        self.observer({"log_level": LogLevel.info, "log_format": "line", "log_time": 0.0, "log_namespace": "test"})
+        if self.audit_log is not None:
+            self.audit_log.write(b"line")
+
+    def create(self, path):
+        path.rename(self.directory / "old")
+        path.touch()
+
+    def copytruncate(self, path):
+        (self.directory / "old").write_bytes(path.read_bytes())
+        os.truncate(path, 0)
+
+    def names(self):
+        return sorted(path.name for path in self.directory.iterdir())
+
+    def test_signals_only_reopen(self):
+        """Either log may be empty before the rotation, and may get a line before the signal."""
+        cases = product((self.create, self.copytruncate), (0, 1), *3 * [(False, True)])
+        for rotate, which, is_standby, writes_before, writes_after in cases:
+            self.start(is_standby=is_standby)
+            if writes_before:
+                self.write()
+            rotate(self.paths[which])
+            if writes_after:
+                self.write()
+            for _ in range(3):
+                self.log.rotate(self.audit_log)
+                self.write()
+            case = (rotate.__name__, which, is_standby, writes_before, writes_after)
+            self.assertEqual(self.names(), ["audit", "old", "server"], case)
+            if not is_standby:
+                self.assertEqual(
+                    sum(path.read_text().count("line") for path in self.directory.iterdir()),
+                    2 * (3 + writes_before + writes_after),
+                    case,
+                )
+
+    def test_own_rotations_do_not_count(self):
+        self.start()
+        for _ in range(2):
+            self.write()
+            self.log.rotate(self.audit_log)
+        self.write()
+        self.copytruncate(self.paths[0])
+        self.write()
+        self.log.rotate(self.audit_log)
+        self.assertEqual(self.names(), ["audit", "audit.1", "audit.2", "old", "server", "server.1", "server.2"])
+
+    def test_audit_log_gets_its_first_inode_again(self):
+        self.start()
+        self.create(self.paths[0])
+        self.write()
+        (self.directory / "old").rename(self.paths[0])
+        self.write()
+        self.log.rotate(self.audit_log)
+        self.assertEqual(self.names(), ["audit", "server"])
+
+    def test_signal_reopens_a_quiet_audit_log(self):
+        self.start()
+        self.paths[0].rename(self.directory / "old")
+        self.log.rotate(self.audit_log)
+        self.assertEqual(self.names(), ["audit", "old", "server"])
 
 
 class LogTests(SynchronousTestCase):
@@ -102,7 +189,7 @@ class LogTests(SynchronousTestCase):
         before = signal.signal(signal.SIGHUP, lambda number, frame: heard.append(number))
         self.addCleanup(signal.signal, signal.SIGHUP, before)
         log, write = self.open()
-        log.watch(self.reactor)
+        log.watch(self.reactor, lambda: None)
         write("first")
         os.kill(os.getpid(), signal.SIGHUP)
         self.reactor.advance(0)
@@ -120,7 +207,7 @@ class LogTests(SynchronousTestCase):
         """SIGUSR1, which twistd's users send to rotate a log, works like SIGHUP."""
         self.addCleanup(signal.signal, signal.SIGUSR1, signal.signal(signal.SIGUSR1, signal.SIG_IGN))
         log, write = self.open()
-        log.watch(self.reactor)
+        log.watch(self.reactor, lambda: None)
         write("first")
         os.kill(os.getpid(), signal.SIGUSR1)
         self.reactor.advance(0)
@@ -157,14 +244,14 @@ class LogTests(SynchronousTestCase):
         log.rotate()
         self.assertEqual([Path(f"{path}{end}").read_text() for end in ("", ".1", ".2")], ["", "", "first"])
 
-    def test_replaced_audit_log_is_rotated(self) -> None:
-        """It has new lines, or the rotation renames no file of the program that has replaced it."""
-        path, log = self.audit_log()
+    def test_replaced_audit_log_is_not_rotated(self) -> None:
+        """It does not matter whether the new file already has lines."""
         for content in ("", "second"):
+            path, log = self.audit_log()
             path.with_name("new").write_text(content)
             path.with_name("new").rename(path)
             log.rotate()
-            self.assertEqual((path.read_text(), path.with_name("audit.1").read_text()), ("", content))
+            self.assertEqual((path.read_text(), path.with_name("audit.1").exists()), (content, False))
 
     def test_audit_log_is_not_rotated_twice(self) -> None:
         """A signal after logrotate's `create` or `copytruncate` renames nothing."""
@@ -236,7 +323,7 @@ class LogTests(SynchronousTestCase):
         """Without a log file, SIGHUP is not handled."""
         log = ProcessLog(load_config({}, {}), lambda: self.fail("not opened"))
         before = signal.getsignal(signal.SIGHUP)
-        log.watch(self.reactor)
+        log.watch(self.reactor, lambda: None)
         self.assertIs(signal.getsignal(signal.SIGHUP), before)
 
     def test_where_twistd_says(self) -> None:
