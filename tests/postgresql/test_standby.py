@@ -69,7 +69,8 @@ class ClientTests(StandbyCase):
         """The standby is alive but not ready, and refuses calls at once. Both have the same version.
         etcdctl with both addresses always finds the process that serves."""
         standby = self.pair.standby
-        self.assertEqual([standby.get(path)[0] for path in ("/livez", "/readyz", "/health")], [200, 503, 503])
+        paths = ("/livez", "/readyz", "/health", "/health?serializable=true")
+        self.assertEqual([standby.get(path)[0] for path in paths], [200, 503, 503, 503])
         answers = [json.loads(each.get("/version")[1]) for each in (standby, self.pair.active)]
         self.assertEqual(answers[0]["etcdserver"], answers[1]["etcdserver"])
         reply = self.client(standby).call(pb.PutRequest(key=b"a"))

@@ -1,13 +1,14 @@
 """The answers of a process that does not serve: a standby, or a member that starts, is repaired or has no quorum.
 
 Every call is refused at once, so that clients with both addresses use the other one. Load balancers see from
-``/readyz``, ``/health`` or the gRPC health service that this process does not serve. Liveness probes
-pass, because a restart would not help.
+``/readyz``, ``/health`` or the gRPC health service that this process does not serve. Liveness probes pass, because a
+restart would not help. But load balancers also use ``/health?serializable=true``, so it passes only on the metrics port.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from twistedkv.api.http.endpoints import METRICS_TEXT, Query, health_response, is_serializable, version_response
 from twistedkv.api.services.health import health_methods
@@ -53,6 +54,7 @@ def leaderless_methods() -> MethodTable:
     return others
 
 
+@dataclass(frozen=True)
 class LeaderlessEndpoints:
     """Answers the HTTP requests to a member that has started, and finds no leader to catch up with.
 
@@ -60,16 +62,17 @@ class LeaderlessEndpoints:
         exposition: returns the text of ``/metrics``.
     """
 
-    def __init__(self, exposition: Callable[[], bytes]) -> None:
-        self._exposition = exposition
+    exposition: Callable[[], bytes]
+    on_client_port: bool = False
 
     async def answer(self, method: str, path: str, query: Query) -> CompleteResponse:
         """Answer one request."""
         if path == "/metrics":
-            return CompleteResponse(200, METRICS_TEXT, self._exposition())
-        return _alive_but_not_serving(path, query, HealthFailure.NO_LEADER)
+            return CompleteResponse(200, METRICS_TEXT, self.exposition())
+        return _alive_but_not_serving(path, query, HealthFailure.NO_LEADER, on_client_port=self.on_client_port)
 
 
+@dataclass(frozen=True)
 class StandbyEndpoints:
     """Answers the HTTP requests to a standby that are not for the JSON gateway.
 
@@ -78,19 +81,19 @@ class StandbyEndpoints:
         exposition: returns the text of ``/metrics``.
     """
 
-    def __init__(self, reason: Callable[[], str], exposition: Callable[[], bytes]) -> None:
-        self._reason = reason
-        self._exposition = exposition
+    reason: Callable[[], str]
+    exposition: Callable[[], bytes]
+    on_client_port: bool = False
 
     async def answer(self, method: str, path: str, query: Query) -> CompleteResponse:
         """Answer one request."""
         match path:
             case "/metrics":
-                state = f"twistedkv_standby{{state={go_string(self._reason())}}} 1\n"
-                return CompleteResponse(200, METRICS_TEXT, self._exposition() + _STANDBY_METRIC + state.encode())
+                state = f"twistedkv_standby{{state={go_string(self.reason())}}} 1\n"
+                return CompleteResponse(200, METRICS_TEXT, self.exposition() + _STANDBY_METRIC + state.encode())
             case "/version":
                 return version_response(SERVER_VERSION, "")
-        return _alive_but_not_serving(path, query, STANDBY + self._reason())
+        return _alive_but_not_serving(path, query, STANDBY + self.reason(), on_client_port=self.on_client_port)
 
 
 class RepairEndpoints:
@@ -110,12 +113,12 @@ class StartEndpoints:
         return _alive_but_not_serving(path, query, f"{HealthFailure.STARTING}: this member does not serve clients yet")
 
 
-def _alive_but_not_serving(path: str, query: Query, reason: str) -> CompleteResponse:
+def _alive_but_not_serving(path: str, query: Query, reason: str, *, on_client_port: bool = False) -> CompleteResponse:
     match path:
         case "/livez" | "/livez/serializable_read":
             return CompleteResponse(200, ERROR_TEXT, b"ok\n")
         case "/health":
-            return health_response("" if is_serializable(query) else reason)
+            return health_response("" if is_serializable(query) and not on_client_port else reason)
         case "/readyz":
             return error_text(503, f"[-]{reason}\n")
     return error_text(503, reason)

@@ -84,6 +84,7 @@ class DiagnosisTests(DiagnosisScenarios, CommandCase):
         root = ("--user=root:p", "--command-timeout=2s")
         self.assertIn("has no leader", self.run_command(*root, "doctor", status=1).stdout)
         self.assertIn("no leader", self.refusal(*root, "get", "k", "--consistency=s"))
+        self.assertEqual([self.server.get(path)[0] for path in ("/livez", "/health?serializable=true")], [200, 503])
         lost.start()
         until("it serves", lambda: ctl(self.server, "--user=root:p", "get", "k").stdout == b"k\nv\n")
 

@@ -8,6 +8,7 @@ trying to connect until its cluster has formed.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, Final
 
 from prometheus_client.registry import Collector
@@ -64,13 +65,14 @@ class LeaderlessService(Service):
         if self._has_opened or member.leader:
             return
         metrics, methods = member.metrics, leaderless_methods()
-        endpoints = LeaderlessEndpoints(lambda: metrics.exposition(self._member_metrics.collect()))
+        monitoring = LeaderlessEndpoints(lambda: metrics.exposition(self._member_metrics.collect()))
+        endpoints = replace(monitoring, on_client_port=True)
         try:
             if me is None or not me.client_urls:
-                ports.serve_monitoring(endpoints, metrics)
+                ports.serve_monitoring(monitoring, metrics)
                 return
             self._has_opened = True
-            ports.serve(methods, metrics, endpoints=endpoints, monitoring=endpoints, rest=NoHandlers(NoLeaderError()))
+            ports.serve(methods, metrics, endpoints=endpoints, monitoring=monitoring, rest=NoHandlers(NoLeaderError()))
         except CannotListenError as error:
             self._on_failure(error)
             return

@@ -7,6 +7,7 @@ ended, and when it has heard nothing from it for some seconds; see :mod:`twisted
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
 from enum import Enum
 from functools import partial
 from typing import Final
@@ -127,8 +128,9 @@ class StandbyService(Service):
         self.preloader = KeyPreloader(self._replica, StorageWorker(self._reactor, "preloader"), self._reactor)
         self.preloader.start()
         ports, methods, metrics = self._ports, refused_methods(), self._metrics
-        endpoints = StandbyEndpoints(lambda: self._standby.reason, metrics.exposition)
-        ports.serve(methods, metrics, endpoints=endpoints, monitoring=endpoints, rest=NoHandlers(NotServingError()))
+        monitoring = StandbyEndpoints(lambda: self._standby.reason, metrics.exposition)
+        endpoints = replace(monitoring, on_client_port=True)
+        ports.serve(methods, metrics, endpoints=endpoints, monitoring=monitoring, rest=NoHandlers(NotServingError()))
         self._on_waiting()
 
 

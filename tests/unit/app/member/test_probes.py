@@ -66,6 +66,15 @@ class ProbesTests(SynchronousTestCase):
                 response = self.successResultOf(Deferred.fromCoroutine(endpoints.answer("GET", path, query)))
                 self.assertEqual(response.status, status, (endpoints, path, query))
 
+    def test_client_port_passes_only_livez(self) -> None:
+        """A load balancer that asks for a serializable read must not choose a process that refuses such reads."""
+        probes = [("/livez", {}, 200), ("/health", {"serializable": ["true"], "exclude": ["NOSPACE"]}, 503)]
+        states = (LeaderlessEndpoints(bytes, on_client_port=True), StandbyEndpoints(str, bytes, on_client_port=True))
+        for endpoints in states:
+            for path, query, status in probes:
+                response = self.successResultOf(Deferred.fromCoroutine(endpoints.answer("GET", path, query)))
+                self.assertEqual(response.status, status, (endpoints, path))
+
     def test_port_in_use(self) -> None:
         """The healing goes on, and the port is opened when the member serves."""
 
