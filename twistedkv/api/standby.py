@@ -2,7 +2,7 @@
 
 Every call is refused at once, so that clients with both addresses use the other one. Load balancers see from
 ``/readyz``, ``/health`` or the gRPC health service that this process does not serve. Liveness probes pass, because a
-restart would not help. But load balancers also use ``/health?serializable=true``, so it passes only on the metrics port.
+restart would not help. Load balancers also use ``/health?serializable=true``, so it fails on the client port.
 """
 
 from __future__ import annotations

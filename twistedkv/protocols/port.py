@@ -97,6 +97,7 @@ class AcceptedConnection(Protocol):
         self._contention = port.write_batch.slicer.contention
         self._timers = port.timers
         self._seconds = port.reactor.seconds
+        self.accepted_s = self._seconds()
         self._opening = b""  # The first bytes, until the protocol is known.
         self._timeout: IDelayedCall | None = None
         self._grpc: GrpcServerConnection | None = None
@@ -221,6 +222,9 @@ class AcceptedConnection(Protocol):
         else:
             self._open_http1()
             self.dataReceived(opening)
+        if self._port.stopping:
+            with self._write_batch:
+                self.go_away()
 
     def _open_grpc(self, opening: bytes) -> None:
         assert self._port.grpc_factory is not None
@@ -230,8 +234,6 @@ class AcceptedConnection(Protocol):
         grpc.start(on_output=partial(self._write_batch.mark, self))
         self.dataReceived(opening)
         self._timers.watch_keepalive(self.keep_alive(self._seconds()))
-        if self._port.stopping:
-            self.go_away()
 
     def _open_http1(self) -> None:
         self._http1 = self._port.http1_factory(self._peer())
@@ -459,7 +461,7 @@ class HTTPPort:
         return [transport for transport in (*self._open, *self._outgoing) if isinstance(transport, TLSTransport)]
 
     def _accept(self, context: ServerContext | None, plaintext: bool) -> DirectTransport | TLSDetector | None:
-        if self.stopping or len(self._open) >= MAX_CONNECTIONS:
+        if self._state > PortState.CLOSING or len(self._open) >= MAX_CONNECTIONS:
             return None
         self.stalled_output.start()
         return self._build_either(context) if plaintext and context is not None else self.build(context)
@@ -515,11 +517,15 @@ class HTTPPort:
         """Whether :meth:`stop` was called."""
         return self._state is not PortState.LISTENING
 
-    def stop(self, timeout_s: float = STOP_TIMEOUT_S) -> Deferred[None]:
+    def stop(self, timeout_s: float = STOP_TIMEOUT_S, *, since_s: float = inf) -> Deferred[None]:
         """Stop listening, let open calls end, and close all connections.
 
         Watches and other calls that never end are told at once to continue elsewhere.
         Fires when all are closed. Connections that are still open after ``timeout_s`` are aborted.
+
+        Args:
+            since_s: clients that have connected since then may finish their handshake and send their first calls. Many
+                come back after a handover, and gRPC fails its waiting calls if a connection is cut that early.
         """
         stopped: Deferred[None] = Deferred()
         self._stopped.addCallback(stopped.callback)
@@ -529,18 +535,18 @@ class HTTPPort:
                 watch.stopService()
             closed = gatherResults([maybeDeferred(listener.stopListening) for listener in self._listeners])
             closed.addErrback(lambda failure: _log.failure("cannot stop listening", failure))
-            closed.addCallback(lambda _: self._drain(timeout_s))
+            closed.addCallback(lambda _: self._drain(timeout_s, since_s))
         return stopped
 
-    def _drain(self, timeout_s: float) -> None:
+    def _drain(self, timeout_s: float, since_s: float) -> None:
         self._state = TRANSITIONS[self._state][PortState.DRAINING]
         self._deadline = self.reactor.callLater(timeout_s, self._abort_connections)
         with self.write_batch:
             for transport, connection in list(self._open.items()):
-                if connection.connected:
+                if connection.is_open:
                     connection.go_away()
-                else:
-                    transport.abortConnection()  # It is still in its handshake.
+                elif connection.accepted_s < since_s:
+                    transport.abortConnection()
         self._finish()
 
     def _abort_connections(self) -> None:

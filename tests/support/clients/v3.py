@@ -10,7 +10,7 @@ import http.client
 import json
 import socket
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -199,6 +199,14 @@ def connect_http(server: ServerProcess, timeout_s: float) -> http.client.HTTPCon
         context = server.tls.client_context("http/1.1")
         return http.client.HTTPSConnection(server.host, server.port, timeout=timeout_s, context=context)
     return http.client.HTTPConnection(server.host, server.port, timeout=timeout_s)
+
+
+def http_get(server: ServerProcess, path: str) -> tuple[int, bytes]:
+    """Status and body of the response to a request on a new connection."""
+    with closing(connect_http(server, HANG_S)) as connection:
+        connection.request("GET", path)
+        response = connection.getresponse()
+        return response.status, response.read()
 
 
 def to_json(request: Message) -> bytes:

@@ -120,6 +120,7 @@ class View:
         self.obstacle = ""
         self.is_disk_full = False
         self.lacks_commits = False
+        self.is_stopping = lambda: False
         self.raised: list[str] = []
         self.linearizable: Exception | Deferred[None] | None = None
         self.serializable: Exception | None = None

@@ -6,6 +6,7 @@ import json
 from typing import Any
 
 from tests.support.clients.twistedkvctl import CommandCase
+from tests.support.clients.v3 import http_get
 from tests.support.commands.operations import DiagnosisScenarios, ctl
 from tests.support.security.encryption import NEW, write_keys
 from tests.support.servers.cases.owncertificates import OwnCertificatesProcess
@@ -84,7 +85,8 @@ class DiagnosisTests(DiagnosisScenarios, CommandCase):
         root = ("--user=root:p", "--command-timeout=2s")
         self.assertIn("has no leader", self.run_command(*root, "doctor", status=1).stdout)
         self.assertIn("no leader", self.refusal(*root, "get", "k", "--consistency=s"))
-        self.assertEqual([self.server.get(path)[0] for path in ("/livez", "/health?serializable=true")], [200, 503])
+        probes = ("/livez", "/health?serializable=true")
+        self.assertEqual([http_get(self.server, path)[0] for path in probes], [200, 503])
         lost.start()
         until("it serves", lambda: ctl(self.server, "--user=root:p", "get", "k").stdout == b"k\nv\n")
 

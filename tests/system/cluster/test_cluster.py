@@ -6,6 +6,8 @@ etcd, and tests/long has clusters under load.
 
 from __future__ import annotations
 
+import os
+import signal
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -13,7 +15,7 @@ from functools import partial
 
 from tests.support.clients.etcdctl import environment_for
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.clients.v3 import GrpcioClient
+from tests.support.clients.v3 import GrpcioClient, http_get
 from tests.support.servers.cases.clustercase import SHORT_LOG, ClusterCase
 from tests.support.servers.launchers.cluster import start_together, until
 from tests.support.servers.launchers.processes import ServerFailed, ServerProcess, TwistedkvProcess
@@ -35,6 +37,22 @@ class LossTests(ClusterCase):
         leader.kill9()
         with closing(GrpcioClient(others[0])) as client:
             self.assertEqual(client.call(pb.PutRequest(key=b"k"), timeout_s=5.0).code, 0)
+
+    def test_a_leader_is_not_ready_while_it_transfers_leadership(self) -> None:
+        """That is the first step of its stop. The others are paused, so the transfer lasts until they resume."""
+        cluster = self.cluster = self.cluster_of(*[TwistedkvProcess] * 3, options=("--election-timeout=6000",))
+        cluster.start()
+        leader, path = cluster.leader(), "/readyz?exclude=linearizable_read&exclude=commits"
+        others = [member for member in cluster.members if member is not leader]
+        self.assertEqual(http_get(leader, path)[0], 200)
+        for other in others:
+            other.pause()
+        os.kill(leader.pid, signal.SIGTERM)
+        until("the transfer has begun", lambda: "transferring leadership" in leader.log_tail())
+        self.assertEqual((http_get(leader, path)[0], http_get(leader, "/livez")[0]), (503, 200))
+        for other in others:
+            other.resume()
+        self.assertEqual(leader.wait_for_end(), 0)
 
     def test_quorum_is_lost_and_everybody_stops(self) -> None:
         """Without a quorum, writes fail and serializable reads work. After all members were stopped or killed, all data

@@ -233,6 +233,14 @@ class TLSPortTests(PortCase):
         self.successResultOf(stopped)
         self.assertEqual(self.reactor.getDelayedCalls(), [])
 
+    def test_stop_lets_a_recent_handshake_finish(self) -> None:
+        wire = self.tls_wire("h2")
+        stopped = self.port.stop(since_s=self.reactor.seconds())
+        wire.pump()
+        self.tls_say(wire, PREFACE + b"call")
+        self.assertEqual(self.grpc[0].received, PREFACE + b"call")
+        self.successResultOf(stopped)
+
     def test_stop_drops_a_handshake(self) -> None:
         """An unfinished TLS handshake does not delay the stop."""
         silent = Recorder()
@@ -498,6 +506,30 @@ class StopTests(PortCase):
             wire.pump()
         self.successResultOf(stopped)
         self.assertEqual((len(silent.lost), len(self.client.lost)), (1, 1))
+        self.assertEqual(self.reactor.getDelayedCalls(), [])
+
+    def test_recent_clients_may_send_their_first_call(self) -> None:
+        """They are then told to leave, whichever protocol they use. An older connection is closed at once."""
+        self.http1_kind = Draining
+        older, grpc, http1 = Recorder(), Recorder(), Recorder()
+        wires = [self.connect(older)]
+        self.reactor.advance(1)
+        wires += [self.connect(grpc), self.connect(http1)]
+        stopped = self.port.stop(since_s=self.reactor.seconds())
+        for wire in wires:
+            wire.pump()
+        self.assertEqual([len(each.lost) for each in (older, grpc, http1)], [1, 0, 0])
+        self.say(wires[1], PREFACE + b"call")
+        self.say(wires[2], b"GET / HTTP/1.1\r\n\r\n")
+        self.assertEqual((self.grpc[0].received, http1.received), (PREFACE + b"call", b"bye"))
+        self.successResultOf(stopped)
+
+    def test_recent_client_that_stays_silent(self) -> None:
+        wire = self.connect()
+        stopped = self.port.stop(since_s=self.reactor.seconds())
+        self.reactor.advance(STOP_TIMEOUT_S)
+        wire.pump()
+        self.successResultOf(stopped)
         self.assertEqual(self.reactor.getDelayedCalls(), [])
 
     def test_calls_in_progress_end_first(self) -> None:

@@ -144,6 +144,8 @@ class ClientEndpoints:
             checks["progress"] = self._check_progress
         if self._member.lacks_commits:
             checks["commits"] = self._check_commits
+        if self._member.is_stopping():
+            checks["shutdown"] = self._check_shutdown
         return checks
 
     async def _health(self, query: Query) -> CompleteResponse:
@@ -215,6 +217,9 @@ class ClientEndpoints:
     async def _check_commits(self) -> None:
         if self._member.lacks_commits:
             raise _CheckFailed(_NO_COMMITS)
+
+    async def _check_shutdown(self) -> None:
+        raise _CheckFailed("the member is stopping")
 
     async def _check_voter(self) -> None:
         if self._member.is_learner:

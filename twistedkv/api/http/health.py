@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from twisted.internet.defer import Deferred, fail, maybeDeferred
 
@@ -18,7 +18,8 @@ _LOG_UNAVAILABLE = "the log's database is unavailable; the member's log says why
 class MemberHealth:
     """The member's state for ``/health``, ``/livez``, ``/readyz`` and ``/version``."""
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: Member, is_stopping: Callable[[], bool] = lambda: False) -> None:
+        self.is_stopping = is_stopping
         self._member = member
         self._applier = member.state.applier
         self._database = member.state.database

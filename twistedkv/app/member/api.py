@@ -46,6 +46,7 @@ class ClientPortsService(Service):
     Args:
         ports: the client ports, which are open already if this process has waited as a standby.
         audit, find_authors: None without ``--audit-log``.
+        is_stopping: whether the member's stop has begun. A transfer of leadership comes before this service stops.
     """
 
     def __init__(
@@ -62,6 +63,7 @@ class ClientPortsService(Service):
         certificates: list[ServerMethod],
         verifier: BackupVerifier | None,
         delete_user: DeleteUser,
+        is_stopping: Callable[[], bool],
     ) -> None:
         config, reactor = member.config, platform.reactor
         self.ports = ports
@@ -70,6 +72,7 @@ class ClientPortsService(Service):
         self._reconfiguration = reconfiguration
         self._v2_stats = v2_stats
         self._audit = audit
+        self._is_stopping = is_stopping
         self._end_sessions: Callable[[], None] = lambda: None  # Ends the console's sessions, which sample the members.
         self._stop_jobs: Callable[[], None] = lambda: None  # Stops the console's jobs.
         self._threads = low_priority_threads()
@@ -140,17 +143,18 @@ class ClientPortsService(Service):
     def stopService(self) -> Deferred[Any]:
         """Hand the clients over, and close the ports. The Deferred fires when all calls have ended or were aborted."""
         super().stopService()
+        began_s = self._reactor.seconds()
         urls = [url for each in self._member.cluster.membership.members.values() for url in each.client_urls]
         handover = Deferred.fromCoroutine(
             hand_over_clients(self.ports.connections(), self._reactor, self._can_hand_over, urls)
         )
         handover.addErrback(lambda failure: _log.failure("cannot hand the clients over", failure))
-        return handover.addCallback(self._close_ports)
+        return handover.addCallback(self._close_ports, began_s)
 
-    def _close_ports(self, _: object) -> Deferred[None]:
+    def _close_ports(self, _: object, began_s: float) -> Deferred[None]:
         self._rest.end_polls()
         self._stop_jobs()
-        return self.ports.stop().addCallback(self._drained)
+        return self.ports.stop(since_s=began_s).addCallback(self._drained)
 
     def _can_hand_over(self) -> bool:
         """Whether the clients can continue at another member, and are served here until then."""
@@ -173,7 +177,7 @@ class ClientPortsService(Service):
         if config.enable_v2:
             on_answered = audit.answered_v2 if audit else None
             v2 = v2_site(member, self._reconfiguration, self._v2_stats, self._passwords, on_answered)
-        health = MemberHealth(member)
+        health = MemberHealth(member, lambda: not self.running or self._is_stopping())
         quotas = self.quotas.metrics
         self.ports.serve(
             self._table,

@@ -298,6 +298,7 @@ class _Assembly:
             certificates=self._managed.methods,
             verifier=verifier,
             delete_user=self._managed.delete_user,
+            is_stopping=lambda: not tree.running,
         )
         tree.add("client-ports", clients)
         # This service stops before the ports, so that clients are served during a leadership transfer.

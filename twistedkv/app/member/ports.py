@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from math import inf
 from typing import Any, Final
 
 from prometheus_client.metrics_core import Metric
@@ -204,9 +205,9 @@ class ClientPorts(Collector):
         text = "TLS handshakes of clients that this member has refused or aborted."
         yield single("twistedkv_tls_handshake_failures_total", "counter", text, sum(each.failures for each in limiters))
 
-    def stop(self) -> Deferred[Any]:
+    def stop(self, *, since_s: float = inf) -> Deferred[Any]:
         """Close the ports; see :meth:`HTTPPort.stop`. May be called twice."""
-        return gatherResults([*self._failed, *(port.stop() for port in self._ports.values())])
+        return gatherResults([*self._failed, *(port.stop(since_s=since_s) for port in self._ports.values())])
 
     def _gateway(self, methods: MethodTable, observer: CallObserver) -> JSONGateway:
         slicer = Slicer(self._reactor, contention=self._write_batch.slicer.contention)

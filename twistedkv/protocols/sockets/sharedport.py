@@ -7,6 +7,7 @@ either wildcard address, as in Go.
 from __future__ import annotations
 
 import socket
+from contextlib import suppress
 from errno import EADDRNOTAVAIL, EAFNOSUPPORT
 from typing import Any, Final
 
@@ -46,6 +47,20 @@ class _Port(ProbingPort):
         # Twisted keeps raising this number as long as clients are waiting.
         self.numberAccepts = min(self.numberAccepts, MAX_ACCEPTS)
         super().doRead()
+
+    def stopListening(self) -> Deferred[Any] | None:  # type: ignore[override]
+        """Accept the clients that wait, and refuse all others at once.
+
+        Twisted closes the socket in the next turn, which resets the connections that have arrived by then. A load
+        balancer tries another server only if it was refused.
+        """
+        if self.connected and not self.disconnecting:
+            self.numberAccepts = self.backlog
+            super().doRead()
+            with suppress(OSError):  # macOS cannot shut down a socket that listens.
+                self.socket.shutdown(socket.SHUT_RDWR)
+        stopped: Deferred[Any] | None = super().stopListening()
+        return stopped
 
     def createInternetSocket(self) -> socket.socket:
         created: socket.socket = super().createInternetSocket()

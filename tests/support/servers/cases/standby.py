@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from tests.support.clients.v3 import connect_http
+from tests.support.clients.v3 import http_get
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.postgresql import Server
-from tests.support.servers.launchers.processes import HANG_S, TLSFiles, TwistedkvProcess
+from tests.support.servers.launchers.processes import TLSFiles, TwistedkvProcess
 
 
 class StandbyProcess(TwistedkvProcess):
@@ -22,10 +21,7 @@ class StandbyProcess(TwistedkvProcess):
         Raises:
             OSError: it does not listen.
         """
-        with closing(connect_http(self, HANG_S)) as connection:
-            connection.request("GET", path)
-            response = connection.getresponse()
-            return response.status, response.read()
+        return http_get(self, path)
 
     def wait_until_waiting(self) -> None:
         """Wait until it listens and says that it does not serve."""

@@ -134,6 +134,13 @@ class CheckTests(EndpointCase):
         self.assert_says("/readyz?exclude=commits", 200, "ok\n")
         self.assert_says("/livez", 200, "ok\n")
 
+    def test_stopping(self) -> None:
+        """A member that stops is alive and serves, but a load balancer must not send it new clients."""
+        self.view.is_stopping = lambda: True
+        self.assertIn(b"[-]shutdown failed", self.get("/readyz").body)
+        paths = ("/readyz", "/readyz?exclude=commits", "/livez", "/health")
+        self.assertEqual([self.get(path).status for path in paths], [503, 503, 200, 200])
+
     def test_selected_checks(self) -> None:
         """Checks can be excluded by a parameter, or requested one by one."""
         self.view.raised = ["CORRUPT"]
