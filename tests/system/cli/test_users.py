@@ -70,3 +70,16 @@ class UserTests(LoginScenarios, CommandCase):
         found = self.run_command("get", "a", "--user=root", "-w", "json", stdin="secret\n")
         self.assertEqual((json.loads(found.stdout)["count"], found.stderr), (1, ""))
         self.assertIn("authentication failed", self.refusal("get", "a", "--user=root", status=2))
+
+    def test_a_password_after_a_transaction(self) -> None:
+        """In any other place, it makes the transaction invalid, and is not printed."""
+        (self.server,) = self.start(TwistedkvProcess, plaintext=True)
+        self.tkv("user", "add", "root:s3cret")
+        self.tkv("auth", "enable")
+        for text in ("\nput a 1\n\n\ns3cret\n", "\r\nput a 1\r\n\r\n\r\ns3cret\r\n", "\nput a 1\n\n\ns3cret"):
+            done = self.run_command("txn", "--user=root", stdin=text)
+            self.assertEqual((done.stdout.split(), done.stderr), (["SUCCESS", "OK"], ""))
+        for number, text in ((1, "s3cret\n\nput a 2\n\n\n"), (4, "\nput a 2\n\ns3cret\n")):
+            refusal = self.refusal("txn", "--user=root", stdin=text, status=3)
+            self.assertEqual(("s3cret" in refusal, f"line {number} " in refusal), (False, True))
+        self.assertIn("typo", self.refusal("txn", "--user=root:s3cret", stdin="typo\n\n\n\n", status=3))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
 from typing import Final
@@ -65,19 +65,28 @@ def fill_in(settings: GlobalSettings) -> None:
             print_settings(settings)
 
 
+def lacks_password(settings: GlobalSettings) -> bool:
+    """Whether the options name a user, but no password."""
+    return bool(settings.user) and ":" not in settings.user and settings.password is None
+
+
+def piped_password(read_line: Callable[[], bytes]) -> str | None:
+    """The next line of standard input, as in etcdctl; None if there is a terminal to prompt on."""
+    if not sys.stdin.isatty():
+        try:
+            # If this succeeds, there is a terminal, although standard input is redirected.
+            os.close(os.open(os.ctermid(), os.O_RDWR))
+        except (OSError, AttributeError):  # Windows lacks os.ctermid.
+            return os.fsdecode(read_line().rstrip(b"\r\n"))
+    return None
+
+
 def _prompt_for_password() -> str:
-    """Prompt for a password; without a terminal, read a line of standard input, as etcdctl does."""
     from twistedkv.cli.terminal import prompting  # seldom needed
 
     with prompting():
-        if not sys.stdin.isatty():
-            try:
-                # If this succeeds, there is a terminal, although standard input is redirected.
-                os.close(os.open(os.ctermid(), os.O_RDWR))
-            except (OSError, AttributeError):  # Windows lacks os.ctermid.
-                return os.fsdecode(sys.stdin.buffer.readline().rstrip(b"\r\n"))
-        password: str = click.prompt("Password", hide_input=True, err=True)
-        return password
+        password = piped_password(sys.stdin.buffer.readline)
+        return str(click.prompt("Password", hide_input=True, err=True)) if password is None else password
 
 
 def save_profiles(profiles: ProfileStore) -> None:

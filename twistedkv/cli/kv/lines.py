@@ -21,14 +21,20 @@ class InputLines:
     def __init__(self, stream: Any) -> None:
         self._stream = stream
         self._arrived = io.BytesIO()
+        self.number = 0  # The number of the last line that was read.
 
     def read(self) -> str:
         """The next line with its line break; empty at the end of the input."""
+        return typed_line(self.read_bytes())
+
+    def read_bytes(self) -> bytes:
+        """Like :meth:`read`, without decoding."""
+        self.number += 1
         parts = [self._arrived.readline()]
         while not parts[-1].endswith(b"\n") and (chunk := self._stream.read1()):
             self._arrived = io.BytesIO(chunk)
             parts.append(self._arrived.readline())
-        return typed_line(b"".join(parts))
+        return b"".join(parts)
 
     def has_more(self) -> bool:
         """Whether other text than white space has arrived, and has not been read."""

@@ -10,7 +10,8 @@ from typing import Any, Final, TypeVar
 import click
 
 from twistedkv.cli.arguments import exact_arguments
-from twistedkv.cli.command import Command
+from twistedkv.cli.command import Command, current_settings
+from twistedkv.cli.connections.target import lacks_password, piped_password
 from twistedkv.cli.encoding import key_bytes, typed_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, lease_id_hint, with_lease_id_hint
 from twistedkv.cli.kv.keys import ask_deleting, delete, delete_request, get, put, put_request, range_request
@@ -26,6 +27,7 @@ _COMPARE: Final = re.compile(rf"([^(]*)\(\s*(?:({QUOTED})\s*(?:\)\s*(\S+)\s*({QU
 # What may follow a comparison without changing its meaning.
 _HARMLESS_REST: Final = re.compile(r"(?:[;,]|&&|and)?\s*(?:(?:#|//).*)?", re.IGNORECASE)
 _COMPARE_FORM: Final = 'write each comparison on its own line, as in value("KEY") = "VALUE"; all must be true'
+_PASSWORD_PLACE: Final = "write the password after the third empty line, or set TWISTEDKVCTL_PASSWORD"
 _COMPARE_TARGETS: Final = {  # Each name maps to the comparison's target, and to the field for the expected value.
     **dict.fromkeys(("ver", "version"), (pb.Compare.VERSION, "version")),
     **dict.fromkeys(("c", "create"), (pb.Compare.CREATE, "create_revision")),
@@ -55,7 +57,7 @@ def txn(interactive: bool) -> None:
     Reads three lists from standard input, each ended by an empty line: comparisons, the requests to run if all of them
     are true, and the requests to run otherwise. A comparison is one of value("KEY"), version("KEY"), create("KEY"),
     mod("KEY") (revisions) and lease("KEY"), followed by =, !=, < or > and a quoted value. Requests are put, get and del
-    commands.
+    commands. Without a terminal, a missing password is read from the line after the transaction.
 
     \b
     Example:
@@ -68,18 +70,29 @@ def txn(interactive: bool) -> None:
       \b
       END
     """
-    lines = InputLines(sys.stdin.buffer)
+    lines, settings = InputLines(sys.stdin.buffer), current_settings()
+
+    def parse_line(line: str, parse: Callable[[str], T]) -> T:
+        try:
+            return parse(line)
+        except CommandError as error:
+            if not lacks_password(settings) or sys.stdin.isatty():
+                raise
+            text = f"line {lines.number} of the transaction is invalid; it is not shown, because it may be the password"
+            raise CommandError(text, error.status, _PASSWORD_PLACE) from None
 
     def read(title: str, parse: Callable[[str], T]) -> list[T]:
         if interactive:
             click.echo(title)
-        return [parse(line) for line in _read_list(lines)]
+        return [parse_line(line, parse) for line in _read_list(lines)]
 
     request = pb.TxnRequest(
         compare=read("compares:", parse_compare),
         success=read("success requests (get, put, del):", parse_request),
         failure=read("failure requests (get, put, del):", parse_request),
     )
+    if lacks_password(settings):  # The password may already be in the buffer of ``lines``.
+        settings.password = piped_password(lines.read_bytes)
     if lines.has_more():
         click.echo("Warning: ignoring the input after the third empty line, which ends the transaction", err=True)
     operations = (*request.success, *request.failure)
