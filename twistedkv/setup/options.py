@@ -51,6 +51,11 @@ class MemberSetup:
         return not (self.has_data or self.config.join)
 
     @property
+    def has_compaction_threshold(self) -> bool:
+        """Whether the member will delete old history before its database is full."""
+        return bool(self.config.auto_compaction_threshold or (self.cluster_options and self.is_new_cluster))
+
+    @property
     def backup_directory(self) -> Path | None:
         """The directory for the backups; None if they go to a bucket, or are disabled."""
         where = self.config.backup_dir

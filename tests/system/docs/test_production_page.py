@@ -101,6 +101,7 @@ class ProductionPageTests(HostsCase):
         self.assertEqual(shop.run("tkv get teams/shop/secret --print-value-only"), f"{SECRET}\n")
 
         key = self.a.run(f"cat {KEY}")
+        shared = self.a.run("tar -C /etc -cf - twistedkv.d | base64")
         self.follow("Uninstall")
         self.a.power_off()
         self.follow("Recover from quorum loss", surviving="d")
@@ -111,7 +112,7 @@ class ProductionPageTests(HostsCase):
         self.assertEqual(self.files_with(SECRET) | self.files_with(PASSWORD), set())
         self.assertEqual(self.files_with(key.strip()), {self.host(name).disk / KEY[1:] for name in "acd"})
         self.assertEqual([path for path in self.files_with("PRIVATE KEY") if path.is_relative_to(self.backups)], [])
-        self.restore_cluster(key)
+        self.restore_cluster(shared)
 
     def recover_prefix(self, shop):
         before = (datetime.now(UTC) + timedelta(seconds=2)).replace(microsecond=0)
@@ -155,9 +156,10 @@ class ProductionPageTests(HostsCase):
         urls = ",".join(re.findall(r"https://\S+:2379", self.a.run("sudo tkv member list")))
         self.assertEqual(shop.run(etcdctl.script.replace("https://127.0.0.1:2379", urls)), etcdctl.output)
 
-    def restore_cluster(self, key):
+    def restore_cluster(self, shared):
         new = self.host("e", 5)
-        new.run(f"mkdir /etc/twistedkv.d; cat > {KEY}", key)
-        self.follow("Restore a lost cluster")
+        new.run("base64 -d | tar -C /etc -xf -", shared)
+        self.assertNotIn("threshold", self.follow("Restore a lost cluster"))
+        self.assertIn("\nauto-compaction-threshold = 80\n", new.run("cat /etc/twistedkv.d/cluster.toml"))
         self.assertEqual(new.run("sudo tkv get teams/shop/secret --print-value-only"), f"{SECRET}\n")
         self.assertIn("tkv setup --join", new.run("sudo tkv member invite f"))

@@ -117,6 +117,15 @@ class SetupTests(HostsCase):
         self.a.run(FIRST)
         self.assertEqual(self.a.files(), before)
 
+    def test_says_when_the_threshold_stays_off(self):
+        """A member with data, such as a restored one, gets new options without the threshold."""
+        self.assertNotIn("threshold", self.a.run(FIRST))
+        self.a.run("rm /etc/twistedkv.d/cluster.toml")
+        for command in (FIRST, SETUP):
+            self.assertIn("auto-compaction-threshold", self.a.run(command))
+        self.a.run("sed -i 's/threshold = 0/threshold = 80/' /etc/twistedkv.d/cluster.toml")
+        self.assertNotIn("threshold", self.a.run(SETUP))
+
     def test_join_is_repeated_after_failures(self):
         self.a.run(FIRST)
         b, token = self.host("b"), self.token("b")

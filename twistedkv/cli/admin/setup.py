@@ -83,6 +83,11 @@ def setup(backup_dir: str | None, replica: bool, dry_run: bool, **member_options
         for path in layout.MEMBER_VARIABLES_FILE, layout.S3_VARIABLES_FILE:
             options.variables_in(path, lambda mistake: click.echo(f"Warning: {mistake}", err=True))
         member = options.resolve(backup_dir or "", flags, os.environ)
+        if not member.has_compaction_threshold:
+            advice = f"to turn it on, set auto-compaction-threshold = 80 in {layout.CONFIG_FILE} on all members"
+            click.echo(
+                f"Warning: the compaction threshold is off, so history can fill the database; {advice}", err=True
+            )
         steps = plan.steps_for(member)
         if dry_run:
             _print_script(steps)
@@ -131,6 +136,6 @@ def _summary(member: MemberSetup, was_running: bool) -> Iterator[str]:
     if (profile := load_profiles().current) != LOCAL:
         yield f"root's default profile is {profile}. To use this member instead, run: sudo tkv profile use {LOCAL}"
     if not config.join:
-        yield f"Keep a copy of {layout.KEY_FILE} in a safe place. Without it, you cannot restore a backup."
+        yield f"Keep a copy of {layout.SHARED_DIRECTORY} in a safe place. Without its key, you cannot restore a backup."
     yield "To add another member, run: sudo tkv member invite NAME"
     yield "To check the cluster, run: sudo tkv doctor --production"
