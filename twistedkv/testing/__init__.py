@@ -194,7 +194,10 @@ class ServerProcess(Server):
             self.start()
 
     def pause(self) -> None:
-        """Suspend the server. Its connections stay open, but it does not respond until :meth:`resume`."""
+        """Suspend the server. Its connections stay open, but it does not respond until :meth:`resume`.
+
+        A pause of an election timeout or longer does not count against leases. To end a lease, revoke it.
+        """
         self._process.send_signal(signal.SIGSTOP)
 
     def resume(self) -> None:

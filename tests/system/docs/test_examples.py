@@ -86,14 +86,14 @@ class ExampleTests(SynchronousTestCase):
 
     def test_testing(self) -> None:
         """The program prints what its comment claims, and the tests on the page and in the examples pass."""
-        visits, crash, options, program = python_examples("testing.md")
+        visits, crash, session, options, program = python_examples("testing.md")
         self.assertEqual(self.run_python("-c", program), announced(program))
         examples = [
             example("testing/test_aetcd.py"),
             example("testing/test_etcd3gw.py"),
             example("testing/test_outage.py"),
         ]
-        self._pytest([*(path.read_text() for path in examples), visits, crash])
+        self._pytest([*(path.read_text() for path in examples), visits, crash, session])
         self._pytest([f"{options}\ndef test_plain(etcd): assert etcd.url.startswith('http://')"])
 
     def _pytest(self, modules: list[str]) -> None:
