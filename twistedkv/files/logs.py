@@ -73,6 +73,7 @@ class AppendedFile:
             try:
                 write_all(self._descriptor, encoded[skipped_bytes:])
             except WriteError as error:
+                self._seen = os.fstat(self._descriptor)  # On a full disk, the attempt has changed the file's time.
                 self._size_bytes += error.written_bytes
                 end = skipped_bytes + error.written_bytes
                 error.written_bytes = encoded.rfind(b"\n", 0, end) + 1
@@ -95,7 +96,7 @@ class AppendedFile:
         """Notice a rotation by another program, and open the new file."""
         with self._lock:
             ours = os.fstat(self._descriptor)
-            if ours.st_size < self._size_bytes or is_emptied(ours, self._opened):
+            if ours.st_size < self._size_bytes or is_emptied(ours, self._seen):
                 self.external_rotations += 1
                 self._begun = b""
             self._size_bytes = ours.st_size
@@ -132,7 +133,7 @@ class AppendedFile:
     def _open(self) -> int:
         # In a directory like /tmp, Linux refuses O_CREAT for another user's file.
         descriptor = opener(self._path, _APPEND if os.path.exists(self._path) else _APPEND | os.O_CREAT)
-        found = self._opened = os.fstat(descriptor)
+        found = self._seen = os.fstat(descriptor)
         self._size_bytes = found.st_size
         if self._restricts and stat.S_ISREG(found.st_mode) and found.st_mode & stat.S_IRWXO:
             with suppress(OSError):

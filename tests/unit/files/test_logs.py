@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from contextlib import closing
 from pathlib import Path
 
 from twisted.logger import capturedLogs
+from twisted.python.monkey import MonkeyPatcher
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from twistedkv.files.logs import AppendedFile
@@ -39,6 +41,19 @@ class AppendedFileTests(SynchronousTestCase):
         self.file.rotate()
         self.file.write("second")
         self.assertEqual((self.contents(), self.file.external_rotations), ({"log": "second", "log.1": "first"}, 0))
+
+    def test_failed_write_is_no_truncation(self) -> None:
+        """On a full disk, it changes the time of an empty file, as a truncation does."""
+
+        def refuse(descriptor, data):
+            os.utime(descriptor, (1, 1))
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+        self.file.rotate()
+        with MonkeyPatcher((os, "write", refuse)):
+            self.assertRaises(OSError, self.file.write, "second")
+        self.file.write("second")
+        self.assertEqual(self.file.external_rotations, 0)
 
     def test_maximum_age(self) -> None:
         """A rotation deletes older files, but only its own."""
