@@ -7,6 +7,10 @@ member's own URL only has those calls ended: after a GOAWAY, etcd's Go client wo
 
 The ports stay open, so a client that has no other member comes back, and is served until the stop. In a rolling
 restart, that includes those that have yet to reconnect to the previous one.
+
+A load balancer that has not noticed the stop sends clients back, too. A port that closes resets the connections that
+are being opened, and gRPC then fails their calls. So no GOAWAY is sent in the last second. Clients that get theirs after
+the port has closed are safe, because a load balancer tries another member if it is refused.
 """
 
 from __future__ import annotations
@@ -26,6 +30,7 @@ FEW_CLIENTS: Final = 250  # This many can leave at once, so they do not delay th
 CLIENTS_PER_S: Final = 250  # The rate is higher if that is needed to finish in time.
 MAX_HANDOVER_S: Final = 6.0  # The whole stop should fit into the 10 seconds that `docker stop` allows by default.
 STEP_S: Final = 0.1
+RETURN_STEPS: Final = 10  # The time for a client to come back. etcd's waits for half a second before it renews again.
 
 _log = Logger()
 
@@ -43,17 +48,19 @@ async def hand_over_clients(
     """
     authorities = Counter(url.partition("://")[2].lower().encode() for url in client_urls)
     clients = [connection for connection in connections if connection.has_endless_call]
-    direct = [connection for connection in clients if authorities[connection.authority] == 1]
-    # Only direct clients are left to the stop, because the others need a handshake to leave. Those add no steps.
-    rest = [connection for connection in clients if authorities[connection.authority] != 1] + direct[:-FEW_CLIENTS]
+    clients.sort(key=lambda connection: authorities[connection.authority] == 1)  # Direct ones are left to the stop.
+    direct = [connection for connection in clients[:-FEW_CLIENTS] if authorities[connection.authority] == 1]
+    balanced = [connection for connection in clients[:-FEW_CLIENTS] if authorities[connection.authority] != 1]
     excess, end_s = len(clients) - FEW_CLIENTS, clock.seconds() + MAX_HANDOVER_S
     if excess > 0 and is_useful():
         _log.info("handing {count} clients over to the other members", count=len(clients))
     while excess > 0 and is_useful() and (left_s := end_s - clock.seconds()) > 0:
         pace = ceil(max(CLIENTS_PER_S, (excess + FEW_CLIENTS) / left_s) * STEP_S)
-        count = ceil(len(rest) * pace / excess)
-        for connection in rest[:count]:
-            connection.end_endless_calls(close=authorities[connection.authority] != 1)
-        del rest[:count]
+        steps = ceil(excess / pace)
+        for rest, own_steps in (direct, steps), (balanced, steps + 1 - RETURN_STEPS):
+            count = ceil(len(rest) / own_steps) if own_steps > 0 else 0
+            for connection in rest[:count]:
+                connection.end_endless_calls(close=rest is balanced)
+            del rest[:count]
         excess -= pace
         await deferLater(clock, STEP_S)

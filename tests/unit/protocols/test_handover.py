@@ -7,7 +7,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.protocols.handover import FEW_CLIENTS, MAX_HANDOVER_S, STEP_S, hand_over_clients
+from twistedkv.protocols.handover import FEW_CLIENTS, MAX_HANDOVER_S, RETURN_STEPS, STEP_S, hand_over_clients
 
 URLS = ["https://KV-0:2379", "https://service:2379", "https://[::1]:2379", "https://service:2379"]
 
@@ -54,17 +54,25 @@ class ClientHandoverTests(SynchronousTestCase):
             self.hand_over(1000, authority)
             self.assertEqual(self.closes, {closes}, authority)
 
-    def test_all_clients_of_a_load_balancer_leave_evenly_in_the_same_time(self):
-        for total in (600, 1500, 3000):
+    def test_clients_of_a_load_balancer_leave_evenly_and_have_time_to_come_back(self):
+        """That does not prolong the stop."""
+        for total in (600, 1500, 3000, 5000):
             durations_s = []
-            for authority, left in ((b"kv-0:2379", FEW_CLIENTS), (b"service:2379", 0)):
+            for authority in (b"kv-0:2379", b"service:2379"):
                 done = self.hand_over(total, authority)
                 while not done.called:
                     self.clock.advance(STEP_S)
                 durations_s.append(self.clock.seconds())
-                self.assertEqual(len(self.ended_s), total - left)
-                self.assertLessEqual(max(Counter(self.ended_s).values()), 60)
+                self.assertEqual(len(self.ended_s), total - FEW_CLIENTS)
+                self.assertLessEqual(max(Counter(self.ended_s).values()), 100)
             self.assertEqual(durations_s[0], durations_s[1])
+            self.assertAlmostEqual(durations_s[1] - self.ended_s[-1], RETURN_STEPS * STEP_S)
+
+    def test_no_goaway_if_there_is_no_time_to_come_back(self):
+        done = self.hand_over(450, b"service:2379")
+        self.clock.pump([STEP_S] * 8)
+        self.successResultOf(done)
+        self.assertEqual(self.ended_s, [])
 
     def test_slow_turns_do_not_prolong_it(self):
         done = self.hand_over(3000)
