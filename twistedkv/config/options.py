@@ -549,7 +549,7 @@ class Config:
         default="console",
     )
     enable_log_rotation: bool = _monitoring(
-        types.BOOL, "Rotate log files by size. Otherwise log files are only rotated on SIGHUP."
+        types.BOOL, "Rotate log files by size. Otherwise only SIGHUP or another program rotates them."
     )
     log_rotation_config_json: types.LogRotation = _monitoring(
         types.ROTATION,
