@@ -9,8 +9,8 @@ The ports stay open, so a client that has no other member comes back, and is ser
 restart, that includes those that have yet to reconnect to the previous one.
 
 A load balancer that has not noticed the stop sends clients back, too. A port that closes resets the connections that
-are being opened, and gRPC then fails their calls. So no GOAWAY is sent in the last second. Clients that get theirs after
-the port has closed are safe, because a load balancer tries another member if it is refused.
+are being opened, and gRPC then fails their calls. So no GOAWAY is sent in the last second. Clients that get theirs
+after the port has closed are safe, because a load balancer tries another member if it is refused.
 """
 
 from __future__ import annotations

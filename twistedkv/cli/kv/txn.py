@@ -27,7 +27,7 @@ _COMPARE: Final = re.compile(rf"([^(]*)\(\s*(?:({QUOTED})\s*(?:\)\s*(\S+)\s*({QU
 # What may follow a comparison without changing its meaning.
 _HARMLESS_REST: Final = re.compile(r"(?:[;,]|&&|and)?\s*(?:(?:#|//).*)?", re.IGNORECASE)
 _COMPARE_FORM: Final = 'write each comparison on its own line, as in value("KEY") = "VALUE"; all must be true'
-_PASSWORD_PLACE: Final = "write the password after the third empty line, or set TWISTEDKVCTL_PASSWORD"
+_PASSWORD_PLACE: Final = "set TWISTEDKVCTL_PASSWORD, or without a terminal, write the password after the transaction"
 _COMPARE_TARGETS: Final = {  # Each name maps to the comparison's target, and to the field for the expected value.
     **dict.fromkeys(("ver", "version"), (pb.Compare.VERSION, "version")),
     **dict.fromkeys(("c", "create"), (pb.Compare.CREATE, "create_revision")),
