@@ -48,9 +48,9 @@ async def hand_over_clients(
     """
     authorities = Counter(url.partition("://")[2].lower().encode() for url in client_urls)
     clients = [connection for connection in connections if connection.has_endless_call]
-    clients.sort(key=lambda connection: authorities[connection.authority] == 1)  # Direct ones are left to the stop.
-    direct = [connection for connection in clients[:-FEW_CLIENTS] if authorities[connection.authority] == 1]
-    balanced = [connection for connection in clients[:-FEW_CLIENTS] if authorities[connection.authority] != 1]
+    # Only direct clients are left to the stop, because the others need a handshake to leave. Those add no steps.
+    direct = [connection for connection in clients if authorities[connection.authority] == 1][:-FEW_CLIENTS]
+    balanced = [connection for connection in clients if authorities[connection.authority] != 1]
     excess, end_s = len(clients) - FEW_CLIENTS, clock.seconds() + MAX_HANDOVER_S
     if excess > 0 and is_useful():
         _log.info("handing {count} clients over to the other members", count=len(clients))

@@ -54,17 +54,17 @@ class ClientHandoverTests(SynchronousTestCase):
             self.hand_over(1000, authority)
             self.assertEqual(self.closes, {closes}, authority)
 
-    def test_clients_of_a_load_balancer_leave_evenly_and_have_time_to_come_back(self):
-        """That does not prolong the stop."""
+    def test_all_clients_of_a_load_balancer_leave_evenly_in_the_same_time(self):
+        """The last ones have time to come back before the port closes."""
         for total in (600, 1500, 3000, 5000):
             durations_s = []
-            for authority in (b"kv-0:2379", b"service:2379"):
+            for authority, left in ((b"kv-0:2379", FEW_CLIENTS), (b"service:2379", 0)):
                 done = self.hand_over(total, authority)
                 while not done.called:
                     self.clock.advance(STEP_S)
                 durations_s.append(self.clock.seconds())
-                self.assertEqual(len(self.ended_s), total - FEW_CLIENTS)
-                self.assertLessEqual(max(Counter(self.ended_s).values()), 100)
+                self.assertEqual(len(self.ended_s), total - left)
+                self.assertLessEqual(max(Counter(self.ended_s).values()), 120)
             self.assertEqual(durations_s[0], durations_s[1])
             self.assertAlmostEqual(durations_s[1] - self.ended_s[-1], RETURN_STEPS * STEP_S)
 
