@@ -207,7 +207,7 @@ class Config:
     snapshot_catchup_entries: int = _member(
         _ENTRIES,
         "Number of entries to keep when the Raft log is compacted. Followers that are further behind receive a "
-        "snapshot. 0 means the default.",
+        "snapshot, unless they stay connected and make progress. 0 means the default.",
         default="5000",
         alias="snapshot-catchup-entries",
         flag="experimental-snapshot-catchup-entries",

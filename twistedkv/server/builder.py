@@ -43,6 +43,7 @@ from twistedkv.server.lease.builder import build_leases
 from twistedkv.server.member import Member
 from twistedkv.server.parts import ClusterParts, HostEnvironment, MemberWAL, RequestParts
 from twistedkv.server.persistence.database import MemberDatabase, MemberState
+from twistedkv.server.persistence.followers import LaggingFollowers
 from twistedkv.server.persistence.quota import DatabaseQuota
 from twistedkv.server.persistence.sizelimit import SizeLimit
 from twistedkv.server.persistence.sweeper import CompactionSweeper
@@ -331,6 +332,14 @@ def _build_cluster(
         host.config.election_timeout_ms,
     )
     peers = host.connect(replication)
+    wal.compactor.followers = LaggingFollowers(
+        node=node,
+        compactor=wal.compactor,
+        connected_since=peers.active_since,
+        applied_index=lambda: applier.applied_index,
+        now_s=host.reactor.seconds,
+        later=lifecycle.later,
+    ).indexes
     others = OtherVersions(applier, peers, storage.loaded.meta.get(META_LATER_MEMBERS, b""))
     release = ReportedRelease(applier, others)
     guard = V2Guard(node, applier, peers, others, has_api=host.config.enable_v2)

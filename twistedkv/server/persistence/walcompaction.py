@@ -9,7 +9,7 @@ WAL also keeps the entries since the snapshot before the last one, or after a re
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -26,15 +26,15 @@ from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.storage.wal.base import DurableWAL
 
-# This many bytes of applied entries are kept for followers. A follower that needs older entries gets a snapshot.
+# This many bytes of applied entries are always kept for followers. Older ones are kept only while one needs them.
 CATCH_UP_BYTES = 16 << 20
 WAL_BYTES = 256 << 20  # The WAL is truncated after this size even if it has few entries; see DurableWAL.scale.
 REMOTE_WAL_BYTES = 16 << 20  # The limit for a WAL on a server, which a standby must read before it can take over.
 # Applying pauses if the WAL has grown by this much and cannot be truncated. Entries that change little do not fill the
 # backlog of the database, so without this limit they could fill the disk while the database is down.
 MAX_WAL_BYTES = 512 << 20
-# A LogHold keeps this much of the log in memory, or as much as the database has. Beyond that, the snapshot's receiver
-# is stuck, or a newer snapshot would be smaller than the entries. A memory limit may allow less.
+# This much of the log is kept in memory for a follower, or as much as the database has. Beyond that, the follower is
+# stuck, or a new snapshot would be smaller than the entries. A memory limit may allow less.
 HELD_BYTES = 256 << 20
 
 _log = Logger()
@@ -57,6 +57,9 @@ class WALCompactor:
         make_durable: fires when everything applied before the call is written to the database and synced.
         database_bytes: returns the size of the database.
         keep_previous: delete only what the snapshot before the last one replaces from the WAL.
+
+    Attributes:
+        followers: returns the last index of each follower that should not need a snapshot.
     """
 
     raft_log: RaftLog
@@ -77,6 +80,7 @@ class WALCompactor:
         # At the start, the log in memory has the same entries as the WAL.
         entries = self.raft_log.slice(self.raft_log.compacted + 1, self.raft_log.last_index)
         self._holds: list[LogHold] = []
+        self.followers: Callable[[], Iterable[int]] = tuple
         self._previous = self._find_previous(entries)  # The WAL still has the entries that this snapshot replaces.
         self._snapshot_index = self.raft_log.compacted  # The WAL starts after this index.
         self._snapshot_bytes = -payload_bytes(entries)  # The value of WALWriter.bytes_written at the last snapshot.
@@ -149,14 +153,16 @@ class WALCompactor:
         """Drop entries from memory that followers are unlikely to need. Does not change the WAL."""
         raft_log = self.raft_log
         self._end_large_holds()
-        held = min((hold.index for hold in self._holds), default=applied)
-        if self._holds and held <= raft_log.compacted:
+        needed = [hold.index for hold in self._holds]
+        needed += [index for index in self.followers() if index >= raft_log.compacted and self._may_keep_after(index)]
+        held = min(needed, default=applied)
+        if needed and held <= raft_log.compacted:
             return  # This is called for each batch, so do not search for entries that must stay anyway.
         self._applied_bytes = 0
         last = min(applied, raft_log.applied)
         first = max(last - self.catch_up_entries, raft_log.compacted)
         kept = 0
-        if last > first:
+        if first < min(last, held):
             for entry in reversed(raft_log.slice(first + 1, last)):
                 kept += len(entry.data)
                 if kept > CATCH_UP_BYTES:
@@ -167,15 +173,19 @@ class WALCompactor:
             self._dropping = True
             self.slicer.run(self._drop()).addErrback(lambda failure: failure.trap(StoppedError))
 
+    def _may_keep_after(self, index: int) -> bool:
+        return self.raft_log.bytes_after(index) <= min(
+            max(HELD_BYTES, self.database_bytes()), self.memory.max_log_bytes
+        )
+
     def _end_large_holds(self) -> None:
         for hold in list(self._holds):
             index = min(hold.index, self.raft_log.last_index)  # A new leader may have shortened the log.
-            size_bytes = self.raft_log.bytes_after(index)
-            if size_bytes > min(max(HELD_BYTES, self.database_bytes()), self.memory.max_log_bytes):
+            if not self._may_keep_after(index):
                 _log.warn(
                     "a member that catches up is {size} MB behind, and will need another snapshot; "
                     "if this repeats, it is too slow for the rate of writes",
-                    size=size_bytes >> 20,
+                    size=self.raft_log.bytes_after(index) >> 20,
                 )
                 self.release_hold(hold)
 
