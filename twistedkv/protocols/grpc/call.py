@@ -80,6 +80,7 @@ class GrpcCall(Call, HTTP2Stream):
     __slots__ = ("_headed", "connection", "reader", "remote_closed", "request", "stream_id")
 
     deadline_s: float = inf
+    silent_points = 0  # What the stream has cost for being opened. Its first data takes that back.
     _held_bytes = 0  # The size of the data that is buffered in the reader.
     _body_bytes = 0  # The total size received, to compare with content-length.
     _handed = False  # Whether the request message is complete.
@@ -216,18 +217,13 @@ class GrpcCall(Call, HTTP2Stream):
 
     # --- called by the connection -------------------------------------------------------------------
 
-    def begin(self) -> None:
-        """Start the handler if the client sends a stream; otherwise wait for the request message."""
-        self._begin_reading()
-        if not self.request.whole:
-            self._run(self.method.handler, self)
-        if self.remote_closed and not self.done:
-            self.data_received(b"")
-
     def data_received(self, data: bytes) -> None:
-        if self.done:
-            return  # Give no flow control credit.
-        reader = self._begin_reading() if self.reader is None else self.reader
+        """The first call starts the handler if the client sends a stream. Otherwise it waits for the whole request."""
+        if self.reader is None and not self.done:
+            self._begin_reading()
+        reader = self.reader
+        if reader is None:
+            return  # The call has ended. Give no flow control credit.
         length = self.request.content_length
         if length is not None:
             self._body_bytes += len(data)
@@ -271,9 +267,13 @@ class GrpcCall(Call, HTTP2Stream):
 
     # --- private ------------------------------------------------------------------------------------
 
-    def _begin_reading(self) -> MessageReader:
+    def _begin_reading(self) -> None:
         self.reader = MessageReader(self.connection.max_message_bytes, self.request.gzip)
-        return self.reader
+        if not self.request.whole:
+            self.connection.count_points(-self.silent_points)
+            self._delivering = True  # Deliver nothing before the data is there, even if the handler pauses and resumes.
+            self._run(self.method.handler, self)
+            self._delivering = False
 
     def _run(self, callback: Callable[..., None], *args: object) -> None:
         try:

@@ -122,7 +122,7 @@ class PlainStream(HTTP2Stream):
         status, fields, body, measured, parts = response
         size = sum(map(len, parts)) if parts else len(body)
         if self._size and is_refusal(status):
-            self._connection.count_refused(self._size)
+            self._connection.count_points(self._size >> 10)
         length = b"%d" % size if measured and status not in BODILESS else b""  # RFC 9110 §8.6
         block = self._opening(status, fields, length)
         if size and self._head.method != "HEAD":

@@ -22,12 +22,14 @@ from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import END_HEADERS, END_STREAM, ErrorCode, StreamError
 from twistedkv.protocols.http2.hpack import Fields
 from twistedkv.protocols.http2.keepalive import DEFAULT_KEEPALIVE, KeepaliveSettings
-from twistedkv.protocols.http2.limits import STREAM_POINTS, HTTP2Limits
+from twistedkv.protocols.http2.limits import SILENT_POINTS, HTTP2Limits
 from twistedkv.protocols.rpc import CallObserver, CallPeer, MethodTable
 from twistedkv.protocols.status import LogFailure
 
 _REQUESTS: Final = 256  # Each connection caches this many parsed requests.
 _REQUEST_BYTES: Final = 2048  # Requests with longer headers are not cached.
+# Beyond this many streams, a handler starts only with the first data, so that a silent stream costs next to nothing.
+_STARTED_STREAMS: Final = 4096
 
 _WHOLE_UNPACK: Final = WHOLE.unpack_from
 
@@ -68,6 +70,7 @@ class GrpcServerConnection(CallConnection):
     def receive(self, data: bytes, now_s: float) -> None:
         if self.observer is not None:
             self.observer.received(len(data))
+        self._earlier_id = self._last_id
         super().receive(data, now_s)
 
     def take_output(self) -> bytes:
@@ -133,7 +136,7 @@ class GrpcServerConnection(CallConnection):
         streams = self.streams
         limits = self.limits
         observer = self.observer
-        arrived = incomplete = 0
+        arrived = 0
         while end - at >= WHOLE.size:
             word, flags, stream_id, packed, size = _WHOLE_UNPACK(data, at)
             stop = at + frames.HEAD_BYTES + (word >> 8)
@@ -163,7 +166,6 @@ class GrpcServerConnection(CallConnection):
                     break
                 head = request.head
                 call = streams[stream_id] = GrpcCall(self, stream_id, request, method, self._peer)
-                incomplete += 1
                 if head.timeout_s is not None:
                     self._set_deadline(call, head.timeout_s)
                 if observer is not None:
@@ -177,6 +179,7 @@ class GrpcServerConnection(CallConnection):
                     or size > self._quick_bytes
                     or type(waiting) is not GrpcCall
                     or waiting.reader is not None
+                    or not waiting.request.quick
                     or waiting.remote_closed
                     or waiting.done
                     or waiting.request.content_length not in (None, size + PREFIX_BYTES)
@@ -184,7 +187,6 @@ class GrpcServerConnection(CallConnection):
                     break
                 at = stop
                 arrived += size + PREFIX_BYTES
-                incomplete -= 1
                 waiting.remote_closed = True
                 waiting.message = data[stop - size : stop]
                 try:
@@ -193,8 +195,6 @@ class GrpcServerConnection(CallConnection):
                     waiting.broke(error)
                 if self.closing:  # The handler has closed the connection.
                     return end
-        if incomplete:
-            self._control_frames.points += incomplete * STREAM_POINTS
         if arrived:
             credit = self._inflow.take(arrived)
             if credit:
@@ -224,8 +224,6 @@ class GrpcServerConnection(CallConnection):
         return request if timeout is None else request.with_timeout(timeout)
 
     def _open(self, stream_id: int, head: GrpcRequest, ended: bool) -> None:
-        if not ended:
-            self._control_frames.points += STREAM_POINTS
         if head.plain is not None:
             plain = PlainStream(self, stream_id, head.plain, self._peer, hold=self.hold, log_failure=self.log_failure)
             self.streams[stream_id] = plain
@@ -236,6 +234,7 @@ class GrpcServerConnection(CallConnection):
             if head.refusal is not None:
                 self.flow.send_headers(stream_id, head.refusal, END_STREAM)
             if not ended:
+                self._control_frames.points += 1
                 self._send_reset(stream_id, ErrorCode.NO_ERROR)
             return
         call = GrpcCall(self, stream_id, head, method, self._peer)
@@ -247,8 +246,13 @@ class GrpcServerConnection(CallConnection):
             self.observer.started(call)
         if self._draining:  # The client has not seen the GOAWAY yet.
             self._end_if_endless(call)
-        if not call.done:
-            call.begin()
+        if call.done:
+            return
+        if not (ended or head.whole) and len(self.streams) > self.limits.free_streams:
+            call.silent_points = SILENT_POINTS
+            self.count_points(SILENT_POINTS)
+        elif ended or len(self.streams) <= _STARTED_STREAMS:
+            call.data_received(b"")
 
     def _set_deadline(self, call: GrpcCall, timeout_s: float) -> None:
         call.deadline_s = deadline_s = self._now_s + timeout_s

@@ -17,7 +17,7 @@ from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.flow import ReceiveWindow, SendQueue
 from twistedkv.protocols.http2.frames import HEAD, HEAD_BYTES, MAX_STREAM_ID, ErrorCode, ProtocolError, StreamError
 from twistedkv.protocols.http2.hpack import NO_TABLE, Fields, HeaderDecoder
-from twistedkv.protocols.http2.limits import MAX_WAITS, STREAM_POINTS, ControlFrames, HTTP2Limits, limit_exceeded
+from twistedkv.protocols.http2.limits import MAX_WAITS, RESET_POINTS, ControlFrames, HTTP2Limits, limit_exceeded
 from twistedkv.protocols.http2.streams import HTTP2Stream
 
 _MEMO_BLOCKS: Final = 256  # Each connection caches this many decoded header blocks.
@@ -57,7 +57,8 @@ class HTTP2Connection(Generic[H]):
         self.streams: dict[int, HTTP2Stream] = {}
         self._reset_ids: dict[int, None] = {}
         self._control_frames = ControlFrames(limits.control_frame_points)
-        self._waits = 0  # How many times in a row the peer had to wait.
+        self._waits = 0  # How many times in a row the peer had to wait, and got no response.
+        self._waited_progress = 0  # The value of ``flow.progress`` after the last wait.
         self._partial = b""  # An incomplete frame.
         self._block: bytearray | None = None  # A header block whose END_HEADERS has not arrived yet.
         self._block_head = (0, 0)  # The stream ID and the flags of that block.
@@ -102,13 +103,14 @@ class HTTP2Connection(Generic[H]):
         self.held = False
         self._control_frames.begin(now_s)
         self.receive(b"", now_s)
-        self._waits = self._waits + 1 if self.held else 0
+        self._waits = self._waits + 1 if self.held and self.flow.progress == self._waited_progress else 0
+        self._waited_progress = self.flow.progress
         if self._waits > MAX_WAITS:
             self._abort(limit_exceeded("too many frames that are no requests"))
 
-    def count_refused(self, size: int) -> None:
-        """Count a request with a body of ``size`` bytes that was refused."""
-        self._control_frames.points += size >> 10
+    def count_points(self, points: int) -> None:
+        """Count work that the peer has caused without a useful request; see :class:`ControlFrames`."""
+        self._control_frames.points += points
 
     def take_output(self) -> bytes:
         """Return the data to send now. If there is much, ``on_output`` is called for the rest."""
@@ -305,7 +307,6 @@ class HTTP2Connection(Generic[H]):
             raise StreamError(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "stream window exceeded")
         if flags & frames.END_STREAM:
             stream.remote_closed = True
-            self._control_frames.points -= STREAM_POINTS
         elif size < HEAD_BYTES:  # The payload is smaller than the frame's own header.
             self._control_frames.points += 1
         stream.data_received(payload)
@@ -366,8 +367,6 @@ class HTTP2Connection(Generic[H]):
         if stream is None:
             self._check_not_idle(stream_id)
             return
-        if stream.remote_closed:  # Otherwise the points for its incomplete request are still counted.
-            self._control_frames.points += STREAM_POINTS
         self._forget(stream)
         stream.closed(code)
 
@@ -438,9 +437,11 @@ class HTTP2Connection(Generic[H]):
 
         This counts towards the limit of control frames, as a defence against the "made you reset" attack.
         """
-        self._control_frames.points += STREAM_POINTS
-        self._send_reset(error.stream_id, error.code)
         stream = self.streams.get(error.stream_id)
+        # Data may still be on its way for more streams than _reset_ids can hold.
+        is_late = stream is None and error.code is ErrorCode.STREAM_CLOSED
+        self._control_frames.points += 1 if is_late else RESET_POINTS
+        self._send_reset(error.stream_id, error.code)
         if stream is not None:
             self._forget(stream)
             stream.closed(error.code)

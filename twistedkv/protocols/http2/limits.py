@@ -16,9 +16,10 @@ from typing import Final
 from twistedkv.protocols.http2.frames import ErrorCode, ProtocolError
 
 WINDOW_S: Final = 0.2
-MAX_WAITS: Final = 25  # A connection is closed if it has to wait for more than this many windows in a row.
+MAX_WAITS: Final = 25  # A connection is closed if it waits for more windows in a row, and gets no response meanwhile.
 LARGE_RESPONSES: Final = 8  # This many responses of any size do not count as unread, because reading one may take long.
-STREAM_POINTS: Final = 20  # A stream costs this many points until its request is complete, and so does a reset.
+RESET_POINTS: Final = 20  # The cost of a stream that is reset as soon as it is opened, or after an error of the peer.
+SILENT_POINTS: Final = 4  # The cost of a stream until its first data, if more than ``free_streams`` are open.
 CALL_BYTES: Final = 2048  # The approximate memory of an open call, without its request.
 
 
@@ -27,6 +28,8 @@ class HTTP2Limits:
     """The limits of a single HTTP/2 connection."""
 
     concurrent_streams: int = 4096  # This is announced to the peer. Further streams are refused.
+    # Opening this many streams costs no points. Node.js sends the headers of all its calls before their data.
+    free_streams: int = 32_768
     # This is announced to the peer. It limits both the encoded size and the size as RFC 9113 §6.5.2 defines it.
     header_list_bytes: int = 65536
     continuation_frames: int = 16  # The limit for one header block.

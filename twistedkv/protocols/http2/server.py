@@ -11,7 +11,7 @@ from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.connection import HTTP2Connection
 from twistedkv.protocols.http2.frames import MAX_STREAM_ID, ErrorCode, ProtocolError, StreamError
 from twistedkv.protocols.http2.keepalive import DEFAULT_KEEPALIVE, KeepaliveSettings, PingLimiter
-from twistedkv.protocols.http2.limits import LARGE_RESPONSES, HTTP2Limits, limit_exceeded
+from twistedkv.protocols.http2.limits import LARGE_RESPONSES, RESET_POINTS, HTTP2Limits, limit_exceeded
 from twistedkv.protocols.http2.streams import HTTP2Stream
 from twistedkv.protocols.parts import PIECE_BYTES
 
@@ -45,6 +45,7 @@ class ServerConnection(HTTP2Connection[H]):
         self.owes_ack = False
         self._greeted = False
         self._last_id = 0  # The last stream that the client opened.
+        self._earlier_id = 0  # The value of _last_id before the data that is being received.
         self._draining = False  # Whether go_away was called.
         self._drain_since_s: float | None = None
         self._final_id = MAX_STREAM_ID  # Streams with higher ids are refused.
@@ -119,6 +120,12 @@ class ServerConnection(HTTP2Connection[H]):
                 self._finish_drain()
         elif self._ping_limiter is not None:
             self._ping_limiter.count(self._now_s, self.flow.progress, self.idle)
+
+    def _on_rst_stream(self, stream_id: int, payload: bytes) -> None:
+        """Cancelling calls is ordinary. Only a reset that arrives together with its request counts as a flood."""
+        if stream_id > self._earlier_id and stream_id in self.streams:
+            self._control_frames.points += RESET_POINTS
+        super()._on_rst_stream(stream_id, payload)
 
     def _finish_drain(self) -> None:
         if self._final_id == MAX_STREAM_ID:

@@ -19,7 +19,7 @@ from twistedkv.errors import Code
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode
 from twistedkv.protocols.http2.keepalive import KeepaliveSettings
-from twistedkv.protocols.http2.limits import LARGE_RESPONSES, MAX_WAITS, STREAM_POINTS, WINDOW_S, HTTP2Limits
+from twistedkv.protocols.http2.limits import LARGE_RESPONSES, MAX_WAITS, SILENT_POINTS, WINDOW_S, HTTP2Limits
 
 
 class LimitTests(SynchronousTestCase):
@@ -68,9 +68,7 @@ class LimitTests(SynchronousTestCase):
             frames.frame(frames.DATA, 0, 1),
         ]
         for flood in floods:
-            client = H2Client(
-                HTTP2Limits(control_frame_points=20 + STREAM_POINTS), keepalive=KeepaliveSettings(policed=False)
-            )
+            client = H2Client(HTTP2Limits(control_frame_points=20), keepalive=KeepaliveSettings(policed=False))
             client.open(WATCH)
             client.pump()
             self.check_held(client, partial(bytes, flood), 20)
@@ -117,14 +115,53 @@ class LimitTests(SynchronousTestCase):
         self.check_held(client, control_frame, 10)
 
     def test_streams_without_end(self) -> None:
-        """The same for streams that stay open."""
-        client = H2Client(HTTP2Limits(control_frame_points=200))
+        """The same for streams that stay silent, once very many are open."""
+        client = H2Client(HTTP2Limits(control_frame_points=10 * SILENT_POINTS, free_streams=0))
 
         def control_frame() -> bytes:
             client.open(WATCH)
             return client.h2.data_to_send()
 
         self.check_held(client, control_frame, 10)
+
+    def test_opening_streams_is_not_limited(self) -> None:
+        """Any number of streams that send something is served, and so are silent ones up to the limit."""
+        client = H2Client(HTTP2Limits(control_frame_points=20, free_streams=100))
+        for stream_id in [client.open(WATCH) for _ in range(100)]:
+            client.send_body(stream_id, framed(b"create"))
+        for _ in range(100):
+            client.send_body(client.open(WATCH), framed(b"create"))
+        client.pump()
+        self.assertEqual([answer.messages for answer in client.answers.values()], 200 * [[b"echo create"]])
+
+    def test_a_late_start_with_the_whole_request(self) -> None:
+        """A stream whose handler waits for data is not taken for a unary call."""
+        client = H2Client(HTTP2Limits(free_streams=0))
+        self.assertEqual(client.request(WATCH, b"create").messages, [b"echo create"])
+
+    def test_cancelling_calls_is_ordinary(self) -> None:
+        """It costs no more than a ping if the reset arrives after the request."""
+        client = H2Client(HTTP2Limits(control_frame_points=200))
+        streams = [client.send(LATER, b"") for _ in range(190)]
+        client.pump()
+        for stream_id in streams:
+            client.h2.reset_stream(stream_id)
+        client.pump()
+        self.assertEqual(len(client.service.cancelled), 190)
+
+    def test_a_client_that_gets_responses_is_only_slowed_down(self) -> None:
+        client = H2Client(HTTP2Limits(control_frame_points=200))
+        answered = []
+        for _ in range(20 * MAX_WAITS):
+            client.h2.reset_stream(client.send(LATER, b""))
+            answered.append(client.send(PUT, put_bytes()))
+        client.pump()
+        while client.server.held and not client.server.closing:
+            client.now_s += WINDOW_S
+            client.server.resume(client.now_s)
+        client.pump()
+        self.assertGreater(client.now_s, 100 + MAX_WAITS * WINDOW_S)
+        self.assertEqual({client.answers[stream_id].status for stream_id in answered}, {(0, "")})
 
     def test_header_list(self) -> None:
         """Header blocks that are too large, either encoded or decoded, are refused."""
