@@ -220,6 +220,9 @@ bench-light-load: .venv/.dev etcd
 bench-fairness: .venv/.dev etcd
 	$(HEADLINE) --tables=fairness --seconds=6 --pairs=3
 
+bench-bursts: .venv/.dev etcd
+	$(HEADLINE) --tables=bursts --pairs=3
+
 bench-features: .venv/.dev
 	$(HEADLINE) --tables=saturated --seconds=10 --baseline=twistedkv --candidate=encryption
 	$(HEADLINE) --tables=saturated --seconds=10 --baseline=twistedkv --candidate=shipping

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from bench.databases import DATABASE_SERVERS
+from bench.headline.bursts import Burst
 from bench.headline.clusters import Setup
 from bench.headline.failover import CLIENTS, Failover
 from bench.headline.fleet import RollingRestart, Storm
@@ -17,7 +18,7 @@ from bench.headline.runs import LoadTest
 from bench.headline.slowleader import SETTLING_S, SlowLeader
 from bench.headline.storages import LOADS, Storage
 
-Experiment = LoadTest | Failover | SlowLeader | Storm | RollingRestart | LightLoad | Neighbours | Storage
+Experiment = LoadTest | Failover | SlowLeader | Storm | RollingRestart | LightLoad | Neighbours | Storage | Burst
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +47,7 @@ class Table:
 
 
 _SINGLE: Final = Setup(members=1)
+_THREE: Final = Setup(members=3)
 _OPEN: Final = Setup(members=3, demands_certificate=False)  # h2load has no client certificate.
 _LOCAL: Final = Setup(members=3, is_production=True)
 _NEAR: Final = replace(_LOCAL, round_trip_ms=2)
@@ -181,6 +183,26 @@ TABLES: Final = {
         {noise: Neighbours(_SINGLE, noise) for noise in NOISES},
         _wait("get"),
         (_wait("put"), _wait("event"), Column("noisy requests per second", lambda waits: waits.noisy_rate, ",.0f")),
+    ),
+    "bursts": Table(
+        "Calls that start at once, at a follower of three",
+        {
+            "100 Puts of 1 MB": Burst(_THREE, "puts", 100, 1_000_000),
+            "5,000 Puts of 30 kB": Burst(_THREE, "puts", 5000, 30_000),
+            "100 Puts of 1 MB on 30 connections": Burst(_THREE, "puts", 100, 1_000_000, connections=30),
+            "300 Puts of 1 MB on 30 connections": Burst(_THREE, "puts", 300, 1_000_000, connections=30),
+            "20,000 gets of 30 kB": Burst(_THREE, "gets", 20_000, 30_000),
+            "300 watch streams replay 2 MB each, and send a transaction": Burst(_THREE, "replays", 300, 2_000_000),
+            "15,000 watches with a stream each": Burst(_THREE, "watches", 15_000),
+            "15,000 KeepAliveOnce": Burst(_THREE, "renewals", 15_000),
+            "20,000 gets whose callers give up, and try again": Burst(_THREE, "retries", 20_000, 100),
+        },
+        Column("seconds", lambda burst: burst.seconds, ".1f"),
+        (
+            Column("failed calls", lambda burst: burst.failed, ",d"),
+            Column("lost leases", lambda burst: burst.is_lease_lost, "d"),
+            Column("the follower's peak MiB", lambda burst: burst.peak_mib, ",.0f"),
+        ),
     ),
     "storages": Table(
         "One member, by storage",

@@ -11,6 +11,7 @@ from xml.etree import ElementTree
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
+from bench.headline.bursts import Burst
 from bench.headline.clusters import SERVERS, Server, Setup, started_cluster
 from bench.headline.failover import CLIENTS, Failover, longest_gap_s
 from bench.headline.fleet import RollingRestart, Storm
@@ -153,6 +154,19 @@ class FleetTests(SynchronousTestCase):
 
     def test_a_rolling_restart_ends_no_lease(self) -> None:
         self.assertEqual(RollingRestart(Setup(3), 600).run(SERVERS["twistedkv"], 0).lost_leases, 0)
+
+
+class BurstTests(SynchronousTestCase):
+    def test_a_small_burst_of_each_kind_succeeds(self) -> None:
+        for kind in ("puts", "gets", "replays", "watches", "renewals", "retries"):
+            result = Burst(Setup(3), kind, 20, 1000, connections=2).run(SERVERS["twistedkv"], 0)
+            self.assertEqual((result.failed, result.error, result.is_lease_lost), (0, "", False), kind)
+
+    def test_failed_calls_are_counted(self) -> None:
+        """These values exceed the limit for a request."""
+        result = Burst(Setup(3), "puts", 3, 1_800_000).run(SERVERS["twistedkv"], 0)
+        self.assertEqual(result.failed, 3)
+        self.assertIn("too large", result.error)
 
 
 class DistanceTests(SynchronousTestCase):
