@@ -30,8 +30,10 @@ def lowered_limits() -> MonkeyPatcher:
     return MonkeyPatcher(
         # A client that does not read is noticed at once.
         (loopback, "MAX_UNREAD_BYTES", 200),
-        (ports, "HTTP2Limits", partial(HTTP2Limits, send_buffer_bytes=200)),
+        (ports, "HTTP2Limits", partial(HTTP2Limits, send_buffer_bytes=200, request_bytes=3_000, response_bytes=6_000)),
         # Reads and watches.
+        (readmemory, "TINY_READ_BYTES", 500),
+        (readmemory, "TINY_READS_BYTES", 25_000),
         (readmemory, "SMALL_READ_BYTES", 5_000),
         (readmemory, "SMALL_READS_BYTES", 25_000),
         (readmemory, "LARGE_READS_BYTES", 30_000),
@@ -50,6 +52,7 @@ def lowered_limits() -> MonkeyPatcher:
         (database, "BACKLOG_BYTES", 10_000),
         (database, "BACKLOG_ROWS", 60),
         (history, "MAX_HISTORY_BYTES", 8_000),
+        (writequeues, "LOG_BYTES", 30_000),
         # Clients take turns as soon as two writes are under way.
         (writequeues, "SHARED_LOG_BYTES", 8_000),
         (writequeues, "SMALL_BYTES", 4_500),

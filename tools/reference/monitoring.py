@@ -187,7 +187,7 @@ def _member() -> Iterator[Metric]:
     )
     yield from MemberMetrics(member, _stand_in(not_promoted={"": 1})).collect()
     yield from PortExposure(load_config({}, {}), _stand_in()).collect()
-    yield from ClientPorts.collect(_stand_in(_ports={}))
+    yield from ClientPorts.collect(_stand_in(_ports={}, _limit_log=_stand_in(counts={"": 1})))
 
 
 def _requests() -> Iterable[Metric]:

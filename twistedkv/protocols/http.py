@@ -128,6 +128,9 @@ class ResponseWriter(Protocol):
     def unsent_bytes(self) -> int:
         """How much output waits for the client to read it."""
 
+    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+        """See :meth:`twistedkv.protocols.rpc.Call.when_room`. ``build`` must not raise an exception."""
+
     def respond(self, response: CompleteResponse) -> None:
         """Send a complete response."""
 
@@ -181,8 +184,6 @@ class Route(NamedTuple):
     # Returns the handler for a head that differs only in its target, or None if that head needs a route of its own. The
     # target is given as it was sent, and has not been checked yet.
     for_target: Callable[[bytes], RequestHandler | None] | None = None
-    # This is sent instead of a response in parts if an HTTP/2 client has too much unread data.
-    dropped: CompleteResponse | None = None
 
 
 def bodiless(handler: RequestHandler, fields: HeaderFields) -> Route:

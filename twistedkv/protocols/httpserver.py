@@ -11,6 +11,7 @@ A put through the JSON gateway costs 10 µs with this server and our JSON conver
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from http import HTTPStatus
 from typing import Any, Final
 
 from twisted.internet.interfaces import IDelayedCall, IPushProducer, IReactorTime
@@ -56,6 +57,7 @@ from twistedkv.protocols.http1.states import (
     UPLOADING,
     HTTP1State,
 )
+from twistedkv.protocols.limitlog import CLOSED_CONNECTION
 from twistedkv.protocols.parts import COPIED_BYTES, PIECE_BYTES, Part, take
 from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.sockets.sweep import sweep
@@ -218,6 +220,11 @@ class HTTP1Connection(Protocol):
         return not self._blocked and self._out_bytes < MAX_UNSENT_BYTES
 
     @property
+    def held_bytes(self) -> int:
+        """The size of the body or message that is incomplete."""
+        return 0 if self._state in RESPONDING else self.request_bytes
+
+    @property
     def blocked_bytes(self) -> int:
         """Like :attr:`unsent_bytes`, but 0 while the output only waits for its turn."""
         return self.unsent_bytes if self._blocked else 0
@@ -282,12 +289,18 @@ class HTTP1Connection(Protocol):
         passed_s = now_s - self._since_s
         if (self._size or self._state is not IDLE) and not self._blocked:
             if passed_s >= REQUEST_TIMEOUT_S:
+                self._peer.report("request_timeout", CLOSED_CONNECTION, "the request is incomplete")
                 self.transport.abortConnection()
         elif passed_s >= IDLE_TIMEOUT_S:
             if self._blocked:
+                self._peer.report("unread_responses", CLOSED_CONNECTION, "the client does not read")
                 self.transport.abortConnection()
             else:
                 self._end()
+
+    def restart_timeout(self) -> None:
+        """Do not count the time so far against the client, because the connection was not read."""
+        self._since_s = self._server.clock.seconds()
 
     def flush(self) -> None:
         """Write the output, or a piece of it, at the end of the reactor turn.
@@ -315,6 +328,10 @@ class HTTP1Connection(Protocol):
         self.transport.abortConnection()
 
     # --- the writer of the current request ---------------------------------------------------------------------------
+
+    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+        """There always is room, because a request is not processed while earlier responses are unread."""
+        build()
 
     def respond(self, response: CompleteResponse) -> None:
         """Send a complete response to the current request. If its body is incomplete, the connection is closed."""
@@ -416,10 +433,9 @@ class HTTP1Connection(Protocol):
             return
         if self._state > STREAMING:
             return  # There are no later requests.
-        was_reading = self._size <= MAX_WAITING_BYTES
         self._parts.append(data)
         self._size += len(data)
-        if was_reading and self._size > MAX_WAITING_BYTES:
+        if self._size > MAX_WAITING_BYTES:
             self.transport.pauseProducing()
 
     def _received(self) -> bytes:
@@ -523,6 +539,8 @@ class HTTP1Connection(Protocol):
 
     def _refuse(self, refusal: RequestRefusedError) -> None:
         """Answer a malformed request like Go's net/http, and close the connection."""
+        if refusal.status == HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
+            self._peer.report("header_size", CLOSED_CONNECTION, refusal.text)
         self._state = TRANSITIONS[self._state][CLOSING]
         self._cancel_request()
         end = b"Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n" + refusal.text.encode("ascii")

@@ -6,11 +6,10 @@ from collections.abc import Callable, Collection
 from typing import Final, NamedTuple, Protocol
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
-from twisted.logger import Logger
 
 from twistedkv.config.memory import UNLIMITED, MemoryLimit
 
-# If the requests of all clients need more memory than this, the largest connection is closed.
+# If the requests of all clients need more memory than this, calls of the largest connection are refused.
 MAX_REQUEST_MEMORY_BYTES: Final = 512 << 20
 # If the unread responses of stalled clients exceed this, the largest connections are closed.
 MAX_STALLED_BYTES: Final = 512 << 20
@@ -18,15 +17,13 @@ UNCOUNTED_BYTES: Final = 128 << 10  # A connection that needs at most this much 
 CHECK_INTERVAL_S: Final = 1.0
 STALLED_CHECKS: Final = 2  # A client counts as stalled after this many checks in a row without progress.
 
-_log = Logger()
-
 
 class BufferedConnection(Protocol):
     """A client's connection whose buffers count towards the memory limits of its port."""
 
     @property
     def request_bytes(self) -> int:
-        """The approximate memory of the connection's incomplete requests and open calls."""
+        """The approximate memory of the connection's requests and open calls."""
 
     @property
     def blocked_bytes(self) -> int:
@@ -36,15 +33,23 @@ class BufferedConnection(Protocol):
     def sent_bytes(self) -> int:
         """How much of the output that had to wait has been sent, since the connection was opened."""
 
-    def abort(self) -> None:
-        """Close the connection at once."""
+    @property
+    def has_too_much_unread(self) -> bool:
+        """Whether that output is more than a few responses, and exceeds the limit of one connection."""
+
+    def shed(self, size_bytes: int) -> None:
+        """Free this much of :attr:`request_bytes`, if refusing calls can do that."""
+
+    def close_at_limit(self, limit: str, reason: str) -> None:
+        """Close the connection at once, and report it."""
 
 
 class RequestMemory:
-    """Limits the memory that all connections of a port together need for their incomplete requests and open calls.
+    """Limits the memory that all connections of a port together need for their requests and open calls.
 
-    At the limit, the connection that needs the most is closed. If the newest request were refused instead, one client
-    that never completes its requests could lock out all others.
+    Large requests wait long before this limit; see :mod:`twistedkv.protocols.requestturns`. At the limit, the
+    connection that needs the most loses calls, or is closed if that is impossible. If the newest request were refused
+    instead, one client that never completes its requests could lock out all others.
 
     Attributes:
         size_bytes: the total memory of the connections, each as it was when it was last counted.
@@ -57,9 +62,7 @@ class RequestMemory:
 
     def count(self, connection: BufferedConnection) -> None:
         """Count a connection that has received data, and needs more than :data:`UNCOUNTED_BYTES`."""
-        request_bytes = connection.request_bytes
-        self.size_bytes += request_bytes - self._counted.get(connection, 0)
-        self._counted[connection] = request_bytes
+        self._update(connection)
         if self.size_bytes > self._limit_bytes:
             self._make_room()
 
@@ -67,20 +70,24 @@ class RequestMemory:
         """Stop counting a connection that is closed."""
         self.size_bytes -= self._counted.pop(connection, 0)
 
+    def _update(self, connection: BufferedConnection) -> None:
+        request_bytes = connection.request_bytes
+        self.size_bytes += request_bytes - self._counted.get(connection, 0)
+        self._counted[connection] = request_bytes
+
     def _make_room(self) -> None:
         # Requests end without being counted again, so the sum may be out of date.
         current = {connection: connection.request_bytes for connection in self._counted}
         self._counted = {connection: size for connection, size in current.items() if size > UNCOUNTED_BYTES}
         self.size_bytes = sum(self._counted.values())
-        while self.size_bytes > self._limit_bytes:
+        while (before_bytes := self.size_bytes) > self._limit_bytes:
             largest = max(self._counted, key=self._counted.__getitem__)
-            _log.warn(
-                "closing a connection with {size} bytes of requests: those of all clients exceed {limit} bytes",
-                size=self._counted[largest],
-                limit=self._limit_bytes,
-            )
-            self.forget(largest)
-            largest.abort()
+            # With some more, this search is not repeated for each call.
+            largest.shed(self.size_bytes - self._limit_bytes + self._limit_bytes // 256)
+            self._update(largest)
+            if self.size_bytes >= before_bytes:
+                self.forget(largest)
+                largest.close_at_limit("open_requests", "the requests of all clients need too much memory")
 
 
 class _Backlog(NamedTuple):
@@ -93,7 +100,7 @@ class StalledOutput:
     """Limits the memory of responses to clients that have stopped reading, by closing the largest connections.
 
     Clients that read do not count. A large event for a thousand watchers is in memory once, but would count a thousand
-    times. The last stalled client is never closed, because a single response may have any size.
+    times. The last stalled client may keep a few responses, because a single response may have any size.
 
     Args:
         connections: returns the open connections.
@@ -142,16 +149,12 @@ class StalledOutput:
         }
         self.size_bytes = sum(stalled.values())
         largest_first = sorted(stalled, key=stalled.__getitem__, reverse=True)
-        for connection in largest_first[:-1]:
-            if self.size_bytes <= self._limit_bytes:
+        for connection in largest_first:
+            is_spared = connection is largest_first[-1] and not connection.has_too_much_unread
+            if self.size_bytes <= self._limit_bytes or is_spared:
                 break
-            _log.warn(
-                "closing a connection with {size} unread bytes: those of all stalled clients exceed {limit} bytes",
-                size=stalled[connection],
-                limit=self._limit_bytes,
-            )
             self.size_bytes -= stalled[connection]
-            connection.abort()
+            connection.close_at_limit("unread_responses", f"the client does not read {stalled[connection]} bytes")
 
     def _backlog_of(self, connection: BufferedConnection) -> _Backlog:
         before = self._backlogs.get(connection)

@@ -20,6 +20,7 @@ from typing import Any, Final
 from twisted.internet.address import IPv4Address, IPv6Address
 from twisted.internet.defer import Deferred, gatherResults, maybeDeferred
 from twisted.internet.interfaces import (
+    IAddress,
     IDelayedCall,
     IHalfCloseableProtocol,
     IListeningPort,
@@ -33,10 +34,12 @@ from zope.interface import implementer
 
 from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.protocols.grpc.server import GrpcServerConnection
-from twistedkv.protocols.http2.frames import PREFACE
+from twistedkv.protocols.http2.frames import PREFACE, ErrorCode
 from twistedkv.protocols.httpserver import HTTP1Connection
+from twistedkv.protocols.limitlog import CLOSED_CONNECTION, LimitLog
 from twistedkv.protocols.memory import UNCOUNTED_BYTES, RequestMemory, StalledOutput
 from twistedkv.protocols.porttimers import PortTimers
+from twistedkv.protocols.requestturns import RequestTurns
 from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.sockets.descriptors import usable_descriptors
 from twistedkv.protocols.sockets.poller import SUPPORTED, Poller
@@ -53,7 +56,7 @@ from twistedkv.protocols.tls.handshakes import (
 from twistedkv.protocols.tls.layer import OVERDUE_CHECK_S, ServerContext, TLSTransport
 from twistedkv.protocols.tls.refusals import HTTP1_REFUSAL
 from twistedkv.protocols.tls.revocation import RevocationWatch
-from twistedkv.scheduling.fairness import ConnectionClient
+from twistedkv.scheduling.fairness import ConnectionClient, client_of
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.transitions import Transitions
 
@@ -89,6 +92,8 @@ class AcceptedConnection(Protocol):
 
     transport: Any  # This is a DirectTransport.
     sender: ConnectionClient  # This is the transport's sender.
+    _call_peer: CallPeer  # This is set when the protocol is known.
+    _is_paused = False  # Whether the connection waits for its turn to be read.
 
     def __init__(self, port: HTTPPort, client: CallPeer | None = None) -> None:
         self._port = port
@@ -125,7 +130,7 @@ class AcceptedConnection(Protocol):
             if not grpc.idle:
                 self._timers.watch_deadline(grpc.next_deadline_s)
                 if grpc.request_bytes > UNCOUNTED_BYTES:
-                    self._port.request_memory.count(self)
+                    self._count_requests(len(data))
             if grpc.owes_ack:
                 self._timers.owe_ack(self)
             if grpc.held:
@@ -137,13 +142,14 @@ class AcceptedConnection(Protocol):
             if self.sender.client != self._contention.last and self._port.is_for_clients:
                 self._contention.note(self.sender.client)
             if self._http1.request_bytes > UNCOUNTED_BYTES:
-                self._port.request_memory.count(self)
+                self._count_requests(len(data))
         else:
             self._open(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._cancel_timeout()
         self._port.request_memory.forget(self)
+        self._port.request_turns.forget(self)
         if self._grpc is not None:
             self._timers.remove(self)
             with self._write_batch:  # Cancelling calls may cause output on other connections.
@@ -194,6 +200,59 @@ class AcceptedConnection(Protocol):
         protocol = self._grpc or self._http1
         return 0 if protocol is None else protocol.sent_bytes
 
+    @property
+    def has_too_much_unread(self) -> bool:
+        """See :class:`~twistedkv.protocols.memory.BufferedConnection`."""
+        return self._grpc is not None and self._grpc.has_too_much_unread
+
+    @property
+    def data_bytes(self) -> int:
+        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
+        return self.request_bytes if self._grpc is None else self._grpc.held_bytes + self._grpc.requests.used_bytes
+
+    @property
+    def held_bytes(self) -> int:
+        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
+        protocol = self._grpc or self._http1
+        return 0 if protocol is None else protocol.held_bytes
+
+    @property
+    def served_bytes(self) -> int:
+        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
+        return self.request_bytes - self.held_bytes if self._grpc is None else self._grpc.served_bytes
+
+    def limit_requests(self, size_bytes: int) -> None:
+        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
+        if self._grpc is not None:
+            self._grpc.requests.limit_bytes = min(size_bytes, self._grpc.limits.request_bytes)
+
+    def pause_reading(self) -> None:
+        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
+        self._is_paused = True
+        self.transport.pauseProducing()
+
+    def resume_reading(self) -> None:
+        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
+        self._is_paused = False
+        if self._http1 is not None:
+            self._http1.restart_timeout()
+        self.transport.resumeProducing()
+
+    def shed(self, size_bytes: int) -> None:
+        """See :class:`~twistedkv.protocols.memory.BufferedConnection`."""
+        if self._grpc is not None:
+            with self._write_batch:
+                self._grpc.shed(size_bytes)
+
+    def close_at_limit(self, limit: str, reason: str) -> None:
+        """See :class:`~twistedkv.protocols.memory.BufferedConnection`."""
+        self._call_peer.report(limit, CLOSED_CONNECTION, reason)
+        self.abort()
+
+    def _count_requests(self, received_bytes: int) -> None:
+        self._port.request_turns.count(self, received_bytes)
+        self._port.request_memory.count(self)
+
     def resume(self) -> None:
         """Process the data that was held back, and resume reading unless the limit is reached again."""
         grpc = self._grpc
@@ -204,7 +263,7 @@ class AcceptedConnection(Protocol):
         self._timers.watch_deadline(grpc.next_deadline_s)
         if grpc.held:
             self._timers.hold(self)
-        else:
+        elif not self._is_paused:
             self.transport.resumeProducing()
 
     # --- detecting the protocol --------------------------------------------------------------------------------------
@@ -242,7 +301,8 @@ class AcceptedConnection(Protocol):
     def _peer(self) -> CallPeer:
         peer = self._client or self._peer_of_transport()
         self.sender.client = peer.client
-        return peer._replace(sender=self.sender)
+        self._call_peer = peer._replace(sender=self.sender, limits=self._port.limits)
+        return self._call_peer
 
     def _peer_of_transport(self) -> CallPeer:
         address = self.transport.getPeer()
@@ -283,7 +343,12 @@ class AcceptedConnection(Protocol):
         output = grpc.take_output()
         if output:
             self.transport.write(output)
+        if grpc.is_sharing:
+            self._timers.watch_deadline(grpc.check_s)
         if grpc.closing:
+            error, grpc.error = grpc.error, None
+            if error is not None and error[0] is ErrorCode.ENHANCE_YOUR_CALM:
+                self._call_peer.report("http2", CLOSED_CONNECTION, error[1])
             self.transport.unregisterProducer()
             self.transport.lose_gently()  # The peer must be able to read the GOAWAY, which has the reason.
 
@@ -307,6 +372,8 @@ class AcceptedConnection(Protocol):
     def expire(self, now_s: float) -> float:
         """Check the deadlines of calls and of closing; returns when to check again."""
         assert self._grpc is not None
+        if self._is_paused:
+            self._grpc.note_progress()  # The client cannot make any.
         self._grpc.expire(now_s)
         return self._grpc.next_deadline_s
 
@@ -367,6 +434,7 @@ class HTTPPort:
         write_batch: flushes connections; shared with the code that responds to calls.
         outgoing: other connections that are closed if their certificate is revoked.
         http1_refusal: the response to the holder of a revoked key.
+        limits: where to report the limits that clients reach; by default, a new one.
     """
 
     def __init__(
@@ -378,7 +446,9 @@ class HTTPPort:
         outgoing: Collection[DirectTransport] = (),
         http1_refusal: bytes = HTTP1_REFUSAL,
         memory: MemoryLimit = UNLIMITED,
+        limits: LimitLog | None = None,
     ) -> None:
+        self.limits = limits or LimitLog(reactor.seconds, _log.warn)
         self.reactor = reactor
         self.grpc_factory = grpc_factory
         self.http1_factory = http1_factory
@@ -389,6 +459,7 @@ class HTTPPort:
         self._http1_refusal = http1_refusal
         self.timers = PortTimers(reactor, write_batch)
         self.request_memory = RequestMemory(memory)
+        self.request_turns = RequestTurns(reactor, memory)
         self._state = PortState.LISTENING
         self.handshakes = (
             HandshakeLimiter.for_clients(
@@ -455,7 +526,7 @@ class HTTPPort:
             watch = RevocationWatch(context, self._tls_connections, self.reactor, self.write_batch.slicer)
             watch.startService()
             self._revocations.append(watch)
-        return ProtocolFactory(partial(self._accept, context, plaintext))
+        return ProtocolFactory(partial(self._accept, context, plaintext), self._refused)
 
     def _tls_connections(self) -> list[TLSTransport]:
         return [transport for transport in (*self._open, *self._outgoing) if isinstance(transport, TLSTransport)]
@@ -465,6 +536,11 @@ class HTTPPort:
             return None
         self.stalled_output.start()
         return self._build_either(context) if plaintext and context is not None else self.build(context)
+
+    def _refused(self, address: IAddress | None) -> None:
+        if not self.stopping:
+            client = client_of("", None, getattr(address, "host", ""))
+            self.limits.report("connections", CLOSED_CONNECTION, client, f"the port has {len(self._open)} connections")
 
     def build(self, context: ServerContext | None, client: CallPeer | None = None) -> DirectTransport:
         """Create the transport and protocol of a new connection.

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb.methods import Method
 from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.protocols.limitlog import REFUSED, LimitLog, limit_of
 from twistedkv.scheduling.fairness import MEMBER, Client, ConnectionClient, client_of
 from twistedkv.state.auth.caller import NOBODY, Caller
 
@@ -60,11 +61,23 @@ class CallPeer(NamedTuple):
     # The SPIFFE ID of a client from --workload-ca-file. ``common_name`` and ``certificate`` are then empty, because
     # that CA signs any names.
     workload: str = ""
+    limits: LimitLog | None = None  # The port sets this.
 
     @property
     def client(self) -> Client:
         """The client under which the requests are scheduled, unless they have a user of their own."""
         return client_of(self.user or self.workload, self.common_name, self.host)
+
+    def report(self, limit: str, action: str, reason: str) -> None:
+        """Log and count that a limit has closed this connection, or has refused one of its calls."""
+        if self.limits is not None:
+            client, address = self.sender.client or self.client, client_of("", None, self.host)
+            self.limits.report(limit, action, client if client == address else f"{client} ({address})", reason)
+
+    def report_error(self, error: BaseException) -> None:
+        """:meth:`report` the error of a call, if a limit has caused it."""
+        if limit := limit_of(error):
+            self.report(limit, REFUSED, str(error))
 
 
 class CallCost(Enum):
@@ -135,6 +148,21 @@ class Call:
     def waits_for_client(self) -> bool:
         """Whether :attr:`unsent_bytes` depends only on the client, and not on work that the transport has to do."""
         return True
+
+    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+        """Call ``build`` when the connection has room for a response of about this size, unless the call ends first.
+
+        The room is reserved until the response is sent. An exception fails the call.
+        """
+        build()
+
+    def build_safely(self, build: Callable[[], None]) -> None:
+        """Call ``build`` as :meth:`when_room` promises."""
+        if not self.done:
+            try:
+                build()
+            except Exception as error:
+                self.fail(error)
 
     def reply(self, message: bytes) -> None:
         """End a unary call or client stream with one message and status OK."""

@@ -12,6 +12,7 @@ from typing import Protocol
 
 from twistedkv.quotas.growth import NOTHING, PrefixSize, growth_of_key
 from twistedkv.scheduling.fairness import Client
+from twistedkv.server.core.writequeues import has_ended
 from twistedkv.server.waiters import Waiter
 from twistedkv.state.keyset import KeySet
 from twistedkv.storage.mvcc.store import Store
@@ -114,6 +115,11 @@ class WriteReservation:
     spent: KeySet | None
     waiter: WriteWaiter
     client: Client
+
+    @property
+    def done(self) -> bool:
+        """See :func:`~twistedkv.server.core.writequeues.has_ended`."""
+        return has_ended(self.waiter)
 
     @property
     def is_cancelled(self) -> bool:

@@ -29,7 +29,7 @@ from twistedkv.server.core.forwarded import ForwardedProposals
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.lifecycle import Lifecycle
-from twistedkv.server.core.proposals import ProposalQueue, Proposer
+from twistedkv.server.core.proposals import ProposalQueue, Proposer, is_far_behind
 from twistedkv.server.core.raftdriver import RaftDriver
 from twistedkv.server.core.readmemory import ReadMemory
 from twistedkv.server.core.reads import ReadIndexQueue
@@ -422,6 +422,8 @@ def _build_requests(
         contention=host.slicer.contention,
         waiters=waiters,
         is_backlog_high=state.database.is_backlog_high,
+        is_far_behind=lambda: is_far_behind(wal.node.log, state.applier),
+        applied_index=lambda: state.applier.applied_index,
         clock=reactor,
         timeout_s=timeout_s,
         memory=config.memory,

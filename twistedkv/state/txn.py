@@ -82,31 +82,34 @@ class RequestExecutor:
         """Execute a range outside a transaction."""
         return ApplyResult(self.store.revision, self._range(request))
 
-    def get(self, request: RangeRequest) -> bytes | None:
-        """Execute a range of one key if that takes a single step; otherwise do nothing, and return None."""
+    def get(self, request: RangeRequest, max_bytes: int = SMALL_BYTES) -> bytes | None:
+        """Execute a range of one key if its pair is in memory and smaller than ``max_bytes``; otherwise return None."""
         if not _is_one_pair(request):
             return None
         pair = self.store.index.get(request.key)
         if pair is None:
             body = b""
-        elif type(pair) is bytes and len(pair) < SMALL_BYTES:
+        elif type(pair) is bytes and len(pair) < max_bytes:
             body = one_pair_body(pair)
         else:
             return None
         self.counts.ranges += 1
         return body
 
-    def is_quick(self, ranges: Sequence[RangeRequest]) -> bool:
-        """Whether these ranges are a few single keys at the current revision, whose pairs are small and in memory."""
+    def quick_bytes(self, ranges: Sequence[RangeRequest]) -> int | None:
+        """The size of the pairs, if these are a few single keys at the current revision, small and in memory."""
         if len(ranges) > _QUICK_KEYS:
-            return False
+            return None
+        size_bytes = 0
         for request in ranges:
             if request.range_end or request.revision:
-                return False
+                return None
             pair = self.store.index.get(request.key)
-            if pair is not None and (type(pair) is not bytes or len(pair) >= SMALL_BYTES):
-                return False
-        return True
+            if type(pair) is bytes and len(pair) < SMALL_BYTES:
+                size_bytes += len(pair)
+            elif pair is not None:
+                return None
+        return size_bytes
 
     def put(self, request: PutRequest) -> ApplyResult | Steps[ApplyResult]:
         """Execute a put outside a transaction."""

@@ -59,6 +59,7 @@ def _buffers(process: Any, member: Member) -> Iterator[_Buffer]:
 
     yield _Buffer("queued writes", member.requests.proposer.write_queues.held_bytes, writequeues.MAX_HELD_BYTES)
 
+    yield _Buffer("tiny reads", memory.tiny.held_bytes, readmemory.TINY_READS_BYTES + _HEADERS_BYTES)
     yield _Buffer("small reads", memory.small.held_bytes, readmemory.SMALL_READS_BYTES + _HEADERS_BYTES)
     yield _Buffer("large reads", memory.large.held_bytes, readmemory.LARGE_READS_BYTES + _HEADERS_BYTES)
     yield _Buffer("unread events", member.requests.hub.delivery.backlog.held_bytes, watch_backlog.BACKLOG_BYTES)

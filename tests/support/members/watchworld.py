@@ -15,6 +15,7 @@ from twisted.python.failure import Failure
 from twistedkv.pb.encode import HeaderEncoder
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.scheduling.fairness import Client, ContentionDetector
 from twistedkv.scheduling.slices import SLICE, SliceSize
 from twistedkv.scheduling.turns import Slicer
@@ -38,6 +39,7 @@ class StreamCall:
 
     def __init__(self, client: Client = "user a") -> None:
         self.client = client
+        self.peer = CallPeer("192.0.2.1", 4711, None, secure=False)
         self.denied: set[bytes] = set()  # the keys of the ranges that the client may no longer read
         self.room = True
         self.most_unread = 1 << 30  # the stream is not writable with more

@@ -197,7 +197,8 @@ class FakeGrpc:
 
     def __init__(self, peer: CallPeer) -> None:
         self.peer = peer
-        self.closing = False
+        self.closing = self.is_sharing = False
+        self.error = None
         self.held = False
         self.owes_ack = False
         self.idle = True

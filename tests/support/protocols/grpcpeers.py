@@ -240,7 +240,7 @@ class H2Client:
     def _send_bodies(self) -> None:
         for stream_id, (body, end_stream) in list(self._bodies.items()):
             while True:
-                size = min(16384, self.h2.local_flow_control_window(stream_id), len(body))
+                size = min(16384, max(self.h2.local_flow_control_window(stream_id), 0), len(body))
                 last = size == len(body)
                 if not size and not last:
                     self._bodies[stream_id] = (body, end_stream)

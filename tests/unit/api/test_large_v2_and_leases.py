@@ -133,8 +133,8 @@ class V2MemoryTests(V2Case):
 
     def setUp(self) -> None:
         super().setUp()
-        self.patch(readmemory, "SMALL_READS_BYTES", 1)
-        self.pool = self.member.member.requests.read_memory.small
+        self.patch(readmemory, "TINY_READS_BYTES", 1)
+        self.pool = self.member.member.requests.read_memory.tiny
         self.unread = self.send("GET", "keys/d")
         self.unread.unsent_bytes = 1000
         self.body(self.unread)
@@ -182,7 +182,7 @@ class V2MemoryTests(V2Case):
         self.tree.set("/1/d/last", False, "v" * 50_000)
         self.unread.unsent_bytes = 100_000
         self.member.clock.advance(readmemory.POLL_S * 1.001)
-        self.patch(readmemory, "SMALL_READS_BYTES", 20_000)
+        self.patch(readmemory, "TINY_READS_BYTES", 20_000)
         self.waiting = self.send("GET", "keys/d")
         self.member.clock.pump([TURN_S] * 50)
         self.assertEqual((self.waiting.answers, len(self.tree._listings)), ([], 1))
@@ -224,7 +224,7 @@ class LeaseTests(SlicedCase):
         A request for a TTL without keys does not wait.
         """
         self.patch(lease, "_TINY_BYTES", 0)
-        self.patch(readmemory, "SMALL_READS_BYTES", 1)
+        self.patch(readmemory, "TINY_READS_BYTES", 1)
         unread = self.member.call("LeaseLeases", None, "root")
         self.patch(type(unread), "unsent_bytes", 1000)
         self.answer(unread)

@@ -9,7 +9,7 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.protocols.fakes import Recorder, Wire
-from twistedkv.protocols import memory
+from twistedkv.protocols import memory, requestturns
 from twistedkv.protocols import port as port_module
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http import NO_FIELDS, CompleteResponse, RequestHead, ResponseWriter, Route
@@ -27,14 +27,17 @@ H2_OPENING = frames.PREFACE + frames.settings([])
 
 
 class SizedSite:
-    """Answers ``/N`` with N bytes, and ``/never`` not at all."""
+    """Answers ``/N`` with N bytes, and ``/never`` not at all. The test answers ``/later``."""
+
+    def __init__(self) -> None:
+        self.writers: list[ResponseWriter] = []
 
     def date(self) -> bytes:
         return b""
 
     def find(self, head: RequestHead, secure: bool) -> Route:
         return Route(
-            SizedResponder(head.target[1:]),
+            SizedResponder(head.target[1:], self.writers),
             NO_FIELDS,
             10 * LIMIT_BYTES,
             lambda _: CompleteResponse(413, NO_FIELDS, b""),
@@ -42,11 +45,14 @@ class SizedSite:
 
 
 class SizedResponder:
-    def __init__(self, size: str) -> None:
+    def __init__(self, size: str, writers: list[ResponseWriter]) -> None:
         self._size = size
+        self._writers = writers
 
     def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
-        if self._size != "never":
+        if self._size == "later":
+            self._writers.append(writer)
+        elif self._size != "never":
             writer.respond(CompleteResponse(200, NO_FIELDS, bytes(int(self._size))))
 
 
@@ -75,13 +81,14 @@ def http1_incomplete(size_bytes: int) -> bytes:
     return b"POST /0 HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % (size_bytes + 1) + bytes(size_bytes)
 
 
-class MemoryTests(SynchronousTestCase):
+class PortCase(SynchronousTestCase):
     def setUp(self) -> None:
         self.patch(memory, "MAX_REQUEST_MEMORY_BYTES", LIMIT_BYTES)
         self.patch(memory, "MAX_STALLED_BYTES", LIMIT_BYTES)
         self.reactor = MemoryReactorClock()
         write_batch = WriteBatch(self.reactor)
-        http1 = HTTP1Server(self.reactor, SizedSite(), write_batch)
+        self.site, self.limits = SizedSite(), HTTP2Limits()
+        http1 = HTTP1Server(self.reactor, self.site, write_batch)
         self.port = HTTPPort(self.reactor, self.open_http2, http1.connection, write_batch)
         self.port.listen("127.0.0.1", 0, None)
         ((_, self.factory, _, _),) = self.reactor.tcpServers
@@ -89,7 +96,7 @@ class MemoryTests(SynchronousTestCase):
         self.clients: list[Recorder] = []
 
     def open_http2(self, peer: CallPeer) -> GrpcServerConnection:
-        return GrpcServerConnection(MethodTable([]), peer, HTTP2Limits(), LIMIT_BYTES, self.fail, site=SizedSite())
+        return GrpcServerConnection(MethodTable([]), peer, self.limits, LIMIT_BYTES, self.fail, site=self.site)
 
     def connect(self, data: bytes) -> Wire:
         """A client that sends ``data``, and reads nothing."""
@@ -112,9 +119,11 @@ class MemoryTests(SynchronousTestCase):
             self.closed()
             self.reactor.advance(CHECK_INTERVAL_S)
 
+
+class MemoryTests(PortCase):
     def test_requests(self) -> None:
-        """The connection with the most is closed, and not the one that reaches the limit."""
-        for request in (http1_incomplete, h2_incomplete, h2_calls):
+        """If no call can be refused, the connection with the most is closed, and not the one that reaches the limit."""
+        for request in (http1_incomplete, h2_calls):
             with self.subTest(request.__name__):
                 self.setUp()
                 for size_bytes in (200_000, 500_000, 200_000):
@@ -123,6 +132,15 @@ class MemoryTests(SynchronousTestCase):
                 self.connect(request(200_000))
                 self.assertEqual(self.closed(), [False, True, False, False])
                 self.assertApproximates(self.port.request_memory.size_bytes, 600_000, 20_000)
+                self.assertEqual(self.port.limits.counts, {"open_requests": 1})
+
+    def test_incomplete_calls_are_refused(self) -> None:
+        """Those of the connection with the most, which stays open."""
+        for size_bytes in (200_000, 500_000, 200_000, 200_000):
+            self.connect(h2_incomplete(size_bytes))
+        self.assertEqual(self.closed(), 4 * [False])
+        self.assertEqual([each.held_bytes for each in self.port.connections()], [200_000, 0, 200_000, 200_000])
+        self.assertEqual(self.port.limits.counts, {"open_requests": 1})
 
     def test_completed_requests_do_not_count(self) -> None:
         """Completed requests do not count towards the limit, although their connections stay open."""
@@ -149,6 +167,14 @@ class MemoryTests(SynchronousTestCase):
         self.connect(http1_request(3 * LIMIT_BYTES))
         self.wait(2 * STALLED_CHECKS)
         self.assertEqual(self.closed(), [False])
+
+    def test_many_large_responses_may_not(self) -> None:
+        self.limits = HTTP2Limits(unsent_bytes=LIMIT_BYTES)
+        self.connect(H2_OPENING + b"".join(h2_head("/later", 2 * number + 1) for number in range(10)))
+        for writer in self.site.writers:
+            writer.respond(CompleteResponse(200, NO_FIELDS, bytes(LIMIT_BYTES)))
+        self.wait(2 * STALLED_CHECKS)
+        self.assertEqual((self.closed(), self.port.limits.counts), ([True], {"unread_responses": 1}))
 
     def test_clients_that_read_slowly_stay_connected(self) -> None:
         """The connections of clients that read slowly are not closed."""
@@ -184,6 +210,65 @@ class MemoryTests(SynchronousTestCase):
         self.patch(port_module, "MAX_CONNECTIONS", 1)
         wire = self.connect(http1_request(0))
         self.assertIsNone(self.factory.buildProtocol(None))
+        self.assertEqual(self.port.limits.counts, {"connections": 1})
         wire.client.abortConnection()
         wire.pump()
         self.assertIsNotNone(self.factory.buildProtocol(None))
+
+
+class TurnTests(PortCase):
+    """Two connections are read at a time, once the requests exceed 300 kB."""
+
+    def setUp(self) -> None:
+        self.patch(requestturns, "PAUSE_BYTES", 300_000)
+        self.patch(requestturns, "TURNS", 2)
+        super().setUp()
+        self.port.request_memory = memory.RequestMemory()
+        self.port.request_memory._limit_bytes = 100 * LIMIT_BYTES
+
+    def upload(self, path: bytes = b"/0") -> Wire:
+        wire = self.connect(http1_incomplete(LIMIT_BYTES).replace(b"/0", path, 1) + b"!")
+        wire.server.room = LIMIT_BYTES
+        return wire
+
+    def run_for(self, seconds: float) -> None:
+        for _ in range(round(seconds / requestturns.CHECK_S)):
+            self.reactor.advance(requestturns.CHECK_S)
+            self.closed()
+
+    def answered(self) -> list[bool]:
+        return [b" 200 " in client.received for client in self.clients]
+
+    def test_uploads_wait_in_their_sockets(self) -> None:
+        for _ in range(10):
+            self.upload()
+        self.assertLess(sum(each.request_bytes for each in self.port.connections()), 3 * LIMIT_BYTES)
+        self.run_for(1)
+        self.assertEqual((self.answered(), self.closed()), (10 * [True], 10 * [False]))
+        self.assertEqual(self.port.request_turns.size_bytes, 0)
+
+    def test_uploads_wait_for_a_slow_member(self) -> None:
+        """Meanwhile no client counts as stalled, and small requests are served."""
+        for _ in range(10):
+            self.upload(b"/later")
+        self.connect(http1_request(1)).server.room = LIMIT_BYTES
+        self.run_for(requestturns.STALLED_S + 1)
+        self.assertLess(len(self.site.writers), 7)
+        self.assertEqual((self.answered()[-1], self.closed()), (True, 11 * [False]))
+
+    def test_stalled_uploads_delay_others_only_briefly(self) -> None:
+        """They are closed only while the memory is short."""
+        for request in (http1_incomplete, h2_incomplete):
+            with self.subTest(request.__name__):
+                self.setUp()
+                self.connect(request(250_000))
+                self.run_for(2 * requestturns.STALLED_S)
+                self.assertEqual(self.closed(), [False])
+                for _ in range(5):
+                    self.connect(request(500_000))
+                self.upload()
+                self.run_for(1)
+                self.assertTrue(self.answered()[-1])
+                self.run_for(requestturns.STALLED_S)
+                self.assertEqual(self.closed(), 6 * [True] + [False])
+                self.assertEqual(self.port.limits.counts, {"incomplete_requests": 6})

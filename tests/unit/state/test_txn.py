@@ -494,14 +494,15 @@ class SliceTests(SynchronousTestCase):
         self.world.send(PutRequest(key=b"small"))
         self.world.send(PutRequest(key=b"large", value=bytes(SMALL_BYTES)))
         small = RangeRequest(key=b"small")
-        self.assertTrue(self.executor.is_quick([small, RangeRequest(key=b"missing")]))
+        size_bytes = len(self.store.index.get(b"small"))
+        self.assertEqual(self.executor.quick_bytes([small, small, RangeRequest(key=b"missing")]), 2 * size_bytes)
         for others in (
             [small] * 100,
             [RangeRequest(key=b"large")],
             [RangeRequest(key=b"small", revision=2)],
             [RangeRequest(key=b"small", range_end=b"t")],
         ):
-            self.assertFalse(self.executor.is_quick([small, *others]))
+            self.assertIsNone(self.executor.quick_bytes([small, *others]))
 
     def test_a_large_value_is_copied_only_for_the_response(self) -> None:
         """A large value is not copied until the steps of the response run, and is that of the request's revision."""

@@ -254,6 +254,9 @@ class GatewayCall(Call):
         self._feeding = False
         self.feed()
 
+    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+        self._writer.when_room(size_bytes, partial(self.build_safely, build))
+
     def reply(self, message: bytes) -> None:
         if len(message) > self._gateway.slice_bytes:
             self.reply_parts((message,))
@@ -275,6 +278,7 @@ class GatewayCall(Call):
     def fail(self, error: BaseException) -> None:
         if self.done:
             return
+        self.peer.report_error(error)
         code, text = status_of(error, self.method.path, self._gateway.log_failure)
         self._close(code)
         self._after_queue(partial(self._write_error, code, text))

@@ -149,6 +149,9 @@ class WebSocket:
 
     # The following methods implement ResponseWriter for the call.
 
+    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+        build()
+
     def respond(self, response: CompleteResponse) -> None:
         """Send the body of ``response``, which is always an error, as the last message."""
         self.write(response.body)

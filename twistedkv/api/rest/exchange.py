@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from types import coroutine
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
@@ -190,6 +191,7 @@ class RestExchange:
         """Translate an error into the problem that the client is told. An unexpected error is also logged."""
         if isinstance(error, ProblemError):
             return error
+        self.peer.report_error(error)
         # The client's password or certificate is still valid.
         if isinstance(error, OldAuthRevisionError) and not self.headers.token:
             return ProblemError(ProblemKind.UNAVAILABLE, "Users or roles were changed during each attempt. Try again.")
@@ -351,6 +353,12 @@ class ServiceCall(Call):
                 self.on_half_close()
         except Exception as error:
             self.fail(error)
+
+    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+        if self.exchange.is_over:  # A change goes on without its client.
+            build()
+        else:
+            self.exchange.writer.when_room(size_bytes, partial(self.build_safely, build))
 
     def reply(self, message: bytes) -> None:
         if not self.done:

@@ -28,7 +28,7 @@ from twistedkv.api.rest.requests import (
     parse_request,
     plain_key,
 )
-from twistedkv.api.rest.transactions import TransactionHandler, results_lost
+from twistedkv.api.rest.transactions import TransactionHandler
 from twistedkv.api.rest.watching.polls import LongPolls, PollableResource
 from twistedkv.api.rest.watching.streams import EventStreams, refusal
 from twistedkv.errors import KVError, RequestTooLargeError
@@ -53,10 +53,6 @@ _Work: TypeAlias = Callable[[RestExchange, RestRequest, bytes], Work]  # The las
 _READS: Final = ("GET", "HEAD")
 _ALL_KEYS: Final = RestRequest(b"", is_directory=True)  # A transaction may be about any key.
 _JSON_PER_BYTE: Final = 2  # Base64 and escapes make JSON longer than the request that it encodes.
-_PAGE_DROPPED: Final = ProblemError(
-    ProblemKind.TOO_MANY_REQUESTS, "Read the earlier responses of this connection first."
-).response()
-_RESULT_DROPPED: Final = results_lost("this connection has too many unread responses").response()
 _TOO_LARGE: Final = problem_of(RequestTooLargeError(), is_change=True).response()
 
 # The methods of each kind of resource, with their parameters.
@@ -146,7 +142,7 @@ class RestHandlers:
             if headers.conditions.match is not None or headers.conditions.none_match is not None:
                 raise invalid('A transaction takes no If-Match or If-None-Match. Put its conditions into "if".')
             handler = _RequestHandler(self.services, headers, self._txn, _ALL_KEYS, is_change=True)
-            return Route(handler, fields, _JSON_PER_BYTE * self.max_request_bytes, _too_large, dropped=_RESULT_DROPPED)
+            return Route(handler, fields, _JSON_PER_BYTE * self.max_request_bytes, _too_large)
         is_directory = path.endswith("/")
         is_stream = headers.wants_stream and method in _READS
         allowed = (_DIRECTORY if is_directory else _KEY)[method]
@@ -165,7 +161,7 @@ class RestHandlers:
         for_target = None if query or is_directory else handler.for_target
         if method == "PUT":
             return Route(handler, fields, self.max_request_bytes, _too_large, for_target=for_target)
-        return Route(handler, fields, MAX_DISCARDED_BYTES, None, for_target=for_target, dropped=_PAGE_DROPPED)
+        return Route(handler, fields, MAX_DISCARDED_BYTES, None, for_target=for_target)
 
     async def _get(self, exchange: RestExchange, request: RestRequest, body: bytes) -> CompleteResponse | None:
         resource: PollableResource = self.directories if request.is_directory else self.keys

@@ -20,6 +20,8 @@ from twistedkv.pb.encode import HeaderEncoder, prefixed
 from twistedkv.pb.methods import COMPACT, DELETE_RANGE, PUT, RANGE, TXN
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest
+from twistedkv.protocols.http2.limits import SMALL_BYTES
+from twistedkv.protocols.limitlog import caused_by
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.quotas.inflight import WriteWaiter
 from twistedkv.quotas.prefixes import PrefixLimits
@@ -30,6 +32,7 @@ from twistedkv.server.core.readmemory import ResponseTooLargeError
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.persistence.quota import DatabaseQuota
 from twistedkv.server.replies import answer_when
+from twistedkv.state import responses
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import header_of
 from twistedkv.state.oldreads import nest, reads_old_revision, unnest
@@ -56,6 +59,7 @@ from twistedkv.storage.mvcc.index import KeyIndex
 # levels, and an entry that has more would stop all members.
 _PUT, _DELETE, _TXN, _COMPACTION = b"\x22", b"\x2a", b"\x32", b"\x3a"
 _LARGE_TXN_BYTES = 32 << 10  # A larger transaction may have so many operations that decoding them would take too long.
+_LARGE_RESPONSE_BYTES = 1 << 20  # An estimate stops at this size, and it stands for a size that is unknown.
 _TOO_LARGE = (
     "twistedkv: the response would be too large for the member's memory limit, so nothing was changed; use smaller "
     "ranges, or delete without the previous values"
@@ -105,11 +109,17 @@ class KVService:
         request = InternalRaftRequest.FromString(body).put
         if self.quota.admits(put_cost(request), call):
             check_put(request)
-            # A workload's put is checked now, because authentication may be disabled by the time it is applied.
-            if self.prefixes.has_quotas or call.peer.workload:
-                self._checked_put(call, body, request)
+            if request.prev_kv:
+                self._when_room(call, request, partial(self._propose_put, call, body, request))
             else:
-                self.proposer.propose(body + header_of(call.caller), call, decoded=request)
+                self._propose_put(call, body, request)
+
+    def _propose_put(self, call: Call, body: bytes, request: PutRequest) -> None:
+        # A workload's put is checked now, because authentication may be disabled by the time it is applied.
+        if self.prefixes.has_quotas or call.peer.workload:
+            self._checked_put(call, body, request)
+        else:
+            self.proposer.propose(body + header_of(call.caller), call, decoded=request)
 
     def _checked_put(self, call: Call, body: bytes, request: PutRequest) -> None:
         propose = partial(self.proposer.propose, body + header_of(call.caller), decoded=request)
@@ -125,7 +135,16 @@ class KVService:
         request = InternalRaftRequest.FromString(body).delete_range
         check_delete(request)
         check = partial(self._checks.delete, call.caller, request)
-        when_permitted(self.reads, call, check, partial(self._propose_delete, call, body, request))
+        propose = partial(self._propose_delete, call, body, request)
+        when_permitted(self.reads, call, check, partial(self._when_room, call, request, propose))
+
+    def _when_room(self, call: Call, request: Operation, propose: Callable[[], None]) -> None:
+        """Propose a write when its connection has room for the response, which cannot wait once it is applied."""
+        size_bytes = _response_bytes(self.applier.store.index, request)
+        if size_bytes > SMALL_BYTES:
+            call.when_room(size_bytes, propose)
+        else:
+            propose()
 
     def _propose_delete(self, call: Call, body: bytes, request: DeleteRangeRequest) -> None:
         if self._may_not_fit(request):
@@ -151,7 +170,7 @@ class KVService:
             try:
                 await self.reader.read(call, ranges_read(request) if isinstance(request, Transaction) else (), check)
             except ResponseTooLargeError:
-                raise RPCError(Code.RESOURCE_EXHAUSTED, _TOO_LARGE) from None
+                raise caused_by("memory", RPCError(Code.RESOURCE_EXHAUSTED, _TOO_LARGE)) from None
             if not call.done:
                 propose()
 
@@ -173,11 +192,11 @@ class KVService:
             if reads_old_revision(request):
                 body = prefixed(_TXN, nest(call.message))
                 InternalRaftRequest.FromString(body)  # Check that the entry can still be decoded with two more levels.
+            propose = partial(self._when_room, call, request, partial(self._propose_txn, call, body, request))
             if self.applier.auth.enabled:
-                check = partial(self._checks.txn, call.caller, request)
-                when_permitted(self.reads, call, check, partial(self._propose_txn, call, body, request))
+                when_permitted(self.reads, call, partial(self._checks.txn, call.caller, request), propose)
             else:
-                self._propose_txn(call, body, request)
+                propose()
             return
         call.readonly_txn = True
         if self.reads.at_once or is_serializable(request):
@@ -216,25 +235,30 @@ class KVService:
 
         self.reads.when_readable(ready, call.fail)
 
-    def _answer_range(self, call: Call, request: RangeRequest) -> None:
+    def _answer_range(self, call: Call, request: RangeRequest, max_bytes: int = SMALL_BYTES) -> None:
         """Respond at once if the request is for one small pair in memory, and otherwise in slices."""
         applier = self.applier
         if applier.auth.enabled:
             self.reader.check(call, (request,))
-        body = applier.executor.get(request)
-        if body is None:
-            self._answer_in_slices(call, request, (request,), partial(self._respond_to_range, call, request))
-        else:
+        body = applier.executor.get(request, max_bytes)
+        if body is not None:
             call.reply(self.header.field(applier.store.revision, self.node.term) + body)
+        elif max_bytes == SMALL_BYTES and (size_bytes := applier.executor.quick_bytes((request,))):
+            call.when_room(size_bytes, partial(self._answer_range, call, request, responses.SMALL_BYTES))
+        else:
+            self._answer_in_slices(call, request, (request,), partial(self._respond_to_range, call, request))
 
-    def _answer_txn(self, call: Call, request: Transaction) -> None:
+    def _answer_txn(self, call: Call, request: Transaction, has_room: bool = False) -> None:
         """Respond at once if the request reads a few small pairs in memory, and otherwise in slices."""
         ranges = ranges_read(request)
-        if self.applier.executor.is_quick(ranges):
+        size_bytes = self.applier.executor.quick_bytes(ranges)
+        if size_bytes is None:
+            self._answer_in_slices(call, request, ranges, partial(self._respond_to_txn, call, request))
+        elif size_bytes > SMALL_BYTES and not has_room:
+            call.when_room(size_bytes, partial(self._answer_txn, call, request, has_room=True))
+        else:
             self.reader.check(call, ranges)
             at_once(self._respond_to_txn(call, request))
-        else:
-            self._answer_in_slices(call, request, ranges, partial(self._respond_to_txn, call, request))
 
     def _answer_in_slices(
         self, call: Call, request: Operation, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[None]]
@@ -267,6 +291,24 @@ def _estimated_bytes(index: KeyIndex, request: Operation) -> int:
         return index.estimate_size(request.key, request.range_end).value_bytes
     if isinstance(request, RangeRequest) and not (request.count_only or request.keys_only):
         return index.estimate_size(request.key, request.range_end, max(request.limit, 0)).value_bytes
+    return 0
+
+
+def _response_bytes(index: KeyIndex, request: Operation) -> int:
+    """The approximate size of the pairs that a write may return, up to ``_LARGE_RESPONSE_BYTES``."""
+    if isinstance(request, Transaction):
+        size_bytes = 0
+        for operation in (*request.success, *request.failure):
+            size_bytes += _response_bytes(index, operation)
+            if size_bytes >= _LARGE_RESPONSE_BYTES:
+                break
+        return size_bytes
+    if isinstance(request, RangeRequest) and not request.count_only:
+        size = index.estimate_size(request.key, request.range_end, max(request.limit, 0))
+        return _LARGE_RESPONSE_BYTES if request.revision > 0 else size.key_bytes + size.value_bytes
+    if isinstance(request, PutRequest | DeleteRangeRequest) and request.prev_kv:
+        size = index.estimate_size(request.key, getattr(request, "range_end", b""))
+        return size.key_bytes + size.value_bytes
     return 0
 
 

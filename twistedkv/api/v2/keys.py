@@ -406,6 +406,7 @@ class _Write:
         """See :class:`~twistedkv.server.waiters.Waiter`."""
         if isinstance(error, V2Error) and self._is_revoked_at(self.keys.store.index):
             error = _unauthorized()  # Nothing was changed, and the error of a failed comparison would reveal the value.
+        self.peer.report_error(error)
         self.keys.fail(self.respond, error)
 
     def _is_revoked_at(self, index: int) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from math import inf
 from typing import Any, Final
 
-from prometheus_client.metrics_core import Metric
+from prometheus_client.metrics_core import CounterMetricFamily, Metric
 from prometheus_client.registry import Collector
 from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.error import CannotListenError, ConnectionRefusedError
@@ -30,6 +30,7 @@ from twistedkv.protocols.http import Site
 from twistedkv.protocols.http2.keepalive import KeepaliveSettings
 from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.httpserver import HTTP1Connection, HTTP1Server
+from twistedkv.protocols.limitlog import LimitLog
 from twistedkv.protocols.port import AcceptedConnection, HTTPPort
 from twistedkv.protocols.rpc import CallObserver, CallPeer, MethodTable
 from twistedkv.protocols.sockets.writebatch import WriteBatch
@@ -99,6 +100,7 @@ class ClientPorts(Collector):
             )
             for policed in (True, False)
         )
+        self._limit_log = LimitLog(reactor.seconds, _log.warn)
         self._ports: dict[str, HTTPPort] = {}  # The ports by their purpose.
         # Each of these fires when a port that could not be opened completely is closed again.
         self._failed: list[Deferred[None]] = []
@@ -198,7 +200,12 @@ class ClientPorts(Collector):
         return sum(len(port.handshakes.queued) for port in self._ports.values())
 
     def collect(self) -> Iterator[Metric]:
-        """The metrics of the TLS handshakes."""
+        """The metrics of the limits and of the TLS handshakes."""
+        text = "Connections that a limit has closed, and calls that it has refused."
+        reached = CounterMetricFamily("twistedkv_client_limits_reached_total", text, labels=["limit"])
+        for limit, count in sorted(self._limit_log.counts.items()):
+            reached.add_metric([limit], count)
+        yield reached
         limiters = [port.handshakes for port in self._ports.values()]
         text = "TLS handshakes of clients that wait for this member."
         yield single("twistedkv_tls_handshakes_queued", "gauge", text, self.queued_handshakes())
@@ -263,7 +270,7 @@ class ClientPorts(Collector):
             self._ports[purpose].replace_protocols(http2, http1)
             return
         port = self._ports[purpose] = HTTPPort(
-            self._reactor, http2, http1, self._write_batch, memory=self._config.memory
+            self._reactor, http2, http1, self._write_batch, memory=self._config.memory, limits=self._limit_log
         )
         # For each address, whether its URLs use TLS. An address may be used both with and without TLS.
         schemes: dict[tuple[str, int, bool], set[bool]] = {}

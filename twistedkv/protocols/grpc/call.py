@@ -3,29 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from math import inf
 from typing import Final
 
 from mypy_extensions import mypyc_attr
 
 from twistedkv.errors import Code, KVError, RPCError
+from twistedkv.protocols.grpc.connection import CallConnection, ServerStream
 from twistedkv.protocols.grpc.framing import PREFIX, PREFIX_BYTES, WHOLE, MessageReader, frame_message, frame_messages
 from twistedkv.protocols.grpc.heads import GrpcRequest, trailers, trailers_only
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import END_HEADERS, END_STREAM, HEAD, WORD, ErrorCode, StreamError
-from twistedkv.protocols.http2.keepalive import KeepaliveSettings
-from twistedkv.protocols.http2.limits import CALL_BYTES, HTTP2Limits, limit_exceeded
-from twistedkv.protocols.http2.server import ServerConnection
-from twistedkv.protocols.http2.streams import HTTP2Stream
+from twistedkv.protocols.http2.limits import SMALL_BYTES
 from twistedkv.protocols.parts import COPIED_BYTES
-from twistedkv.protocols.rpc import Call, CallObserver, CallPeer, ServerMethod
-from twistedkv.protocols.status import DEADLINE_EXCEEDED_TEXT, LogFailure, status_of
+from twistedkv.protocols.rpc import Call, CallPeer, ServerMethod
+from twistedkv.protocols.status import DEADLINE_EXCEEDED_TEXT, status_of
 
 _BATCHED_BYTES: Final = 1024  # Messages up to this average size are joined, however many there are.
-_ALWAYS_SENT_BYTES: Final = 4096  # A response up to this size is sent even if the client has too much unread data.
-_RESPONSE_DROPPED: Final = (
-    "the request was carried out, but this connection has too many unread responses for its result"
-)
 
 _WHOLE_PACK: Final = WHOLE.pack
 _WORD_PACK: Final = WORD.pack
@@ -34,46 +29,8 @@ _OK_BLOCK: Final = trailers(0, "")
 _OK_START: Final = HEAD.pack(len(_OK_BLOCK) << 8 | frames.HEADERS, END_HEADERS | END_STREAM, 0)[:5]
 
 
-class CallConnection(ServerConnection[GrpcRequest]):
-    """The state that the gRPC calls of one connection share.
-
-    Args:
-        max_message_bytes: limit for a request message.
-        log_failure: called for unexpected exceptions in handlers.
-    """
-
-    def __init__(
-        self,
-        limits: HTTP2Limits,
-        keepalive: KeepaliveSettings,
-        max_message_bytes: int,
-        log_failure: LogFailure,
-        observer: CallObserver | None,
-    ) -> None:
-        super().__init__(limits, keepalive)
-        self.max_message_bytes = max_message_bytes
-        self.log_failure = log_failure
-        self.observer = observer
-        self._held_bytes = 0  # The buffered request data of all calls.
-
-    @property
-    def request_bytes(self) -> int:
-        """The approximate memory of incomplete requests and open calls."""
-        return self._held_bytes + CALL_BYTES * len(self.streams)
-
-    def hold(self, size: int) -> None:
-        """Add ``size``, which may be negative, to the number of buffered request bytes.
-
-        Raises:
-            ProtocolError: the limit is exceeded.
-        """
-        self._held_bytes += size
-        if size > 0 and self._held_bytes > self.limits.held_bytes:
-            raise limit_exceeded("too many incomplete requests")
-
-
 @mypyc_attr(native_class=False)  # Calls have weak references, which outlive the objects of a native class.
-class GrpcCall(Call, HTTP2Stream):
+class GrpcCall(Call, ServerStream):
     """One RPC over HTTP/2. It is both the call that the handler sees and the connection's stream."""
 
     # Every call uses these attributes. The others have defaults in the class, so that most calls need no dictionary.
@@ -103,11 +60,18 @@ class GrpcCall(Call, HTTP2Stream):
 
     @property
     def writable(self) -> bool:
-        return not (self.stuffed or self.connection.flow.paused)
+        if self.connection.flow.paused:
+            self.connection.block(self)
+            return False
+        return not self.stuffed
 
     @property
     def unsent_bytes(self) -> int:
         return self.queued_bytes
+
+    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+        if not self.done:
+            self.connection.when_room(self, size_bytes, partial(self.build_safely, build))
 
     def reply(self, message: bytes) -> None:
         if self.done:
@@ -137,6 +101,8 @@ class GrpcCall(Call, HTTP2Stream):
                 connection.signal()
             if self.reader is not None:
                 self._release()
+            if self.has_share:
+                connection.release(self)
             if connection.observer is not None:
                 connection.observer.handled(self, 0)
         else:
@@ -145,15 +111,12 @@ class GrpcCall(Call, HTTP2Stream):
     def reply_parts(self, parts: Sequence[bytes]) -> None:
         if self.done:
             return
-        # Many writes may have been admitted before the first one was answered, and they cannot wait for the client.
-        if self.connection.has_too_much_unread and sum(map(len, parts)) > _ALWAYS_SENT_BYTES:
-            self._finish(int(Code.RESOURCE_EXHAUSTED), _RESPONSE_DROPPED)
-            return
         self._send_message(parts)
         self._finish(0, "")
 
     def fail(self, error: BaseException) -> None:
         if not self.done:
+            self.peer.report_error(error)
             self._finish(*status_of(error, self.head.path, self.connection.log_failure, not self.request.whole))
 
     def send(self, message: bytes) -> None:
@@ -230,8 +193,18 @@ class GrpcCall(Call, HTTP2Stream):
             if self._body_bytes > length or (self.remote_closed and self._body_bytes != length):
                 raise StreamError(self.stream_id, ErrorCode.PROTOCOL_ERROR, "body differs from content-length")
         reader.feed(data)
-        self._account(len(reader))
         self._deliver(reader)
+
+    def ask_for_data(self) -> None:
+        reader = self.reader
+        if reader is not None and not self._paused:
+            # Data after the request's message is ignored, and its length is not checked.
+            self.connection.ask_for_data(self, len(reader), 0 if self._handed else reader.expected_bytes)
+
+    def refuse(self, error: KVError) -> None:
+        if not self.done:
+            self.peer.report_error(error)
+            self.interrupt(error)
 
     def trailers_received(self) -> None:
         self.data_received(b"")
@@ -300,6 +273,8 @@ class GrpcCall(Call, HTTP2Stream):
         self.forget_callbacks()
         self._release()
         connection = self.connection
+        if code == Code.UNAVAILABLE:
+            connection.unavailable(self, text)
         if self.stream_id in connection.streams:  # Otherwise it was reset, or the connection is lost.
             tail = trailers(code, text) if self._headed else trailers_only(self.request.content_type, code, text)
             connection.end(self, tail)
@@ -316,7 +291,7 @@ class GrpcCall(Call, HTTP2Stream):
             held_bytes += len(self.message)  # A complete message waits for the end of the request.
         more = held_bytes - self._held_bytes
         self._held_bytes = held_bytes
-        self.connection.hold(more)
+        self.connection.hold(self, more)
 
     def _deliver(self, reader: MessageReader) -> None:
         """Pass complete messages to the handler, and give flow control credit unless the call is paused."""
@@ -333,8 +308,7 @@ class GrpcCall(Call, HTTP2Stream):
             self._delivering = False
         if not self.done:
             self._account(len(reader))
-            if not self._paused:
-                self.connection.credit(self)
+            self.ask_for_data()
 
     def _deliver_request(self, reader: MessageReader) -> None:
         """Start the handler once the request is complete. Like grpc-go, ignore data after the message."""
@@ -346,6 +320,9 @@ class GrpcCall(Call, HTTP2Stream):
         if not self.remote_closed:
             return
         if self._handed:
+            self._account(len(reader))
+            if len(self.message) > SMALL_BYTES:
+                self.connection.serve(self, len(self.message))
             self._run(self.method.handler, self)
         elif len(reader):
             raise RPCError(Code.UNKNOWN, "unexpected EOF")
@@ -357,6 +334,8 @@ class GrpcCall(Call, HTTP2Stream):
             message = reader.next()
             if message is None:
                 break
+            if self.has_share:
+                self.connection.release(self)
             if self.connection.observer is not None:
                 self.connection.observer.message_received(self)
             if self.on_message is not None:

@@ -54,6 +54,11 @@ class MessageReader:
         """Number of buffered bytes."""
         return len(self._buffer)
 
+    @property
+    def expected_bytes(self) -> int:
+        """The size of the next message with its prefix; 0 while that is unknown."""
+        return PREFIX_BYTES + int(PREFIX.unpack_from(self._buffer)[1]) if len(self._buffer) >= PREFIX_BYTES else 0
+
     def feed(self, data: bytes) -> None:
         """Add received bytes."""
         self._buffer += data

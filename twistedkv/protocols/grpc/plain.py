@@ -4,46 +4,32 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from typing import Any, Final
+from typing import Final
 
+from twistedkv.errors import Code, KVError, RequestTimeoutError
+from twistedkv.protocols.grpc.connection import CallConnection, ServerStream
 from twistedkv.protocols.grpc.heads import PlainRequest
 from twistedkv.protocols.http import UNBUFFERED, CompleteResponse, HeaderFields, error_text, is_refusal
 from twistedkv.protocols.http1.bodies import BODILESS
 from twistedkv.protocols.http2.frames import ErrorCode, StreamError
 from twistedkv.protocols.http2.hpack import encode_block
-from twistedkv.protocols.http2.server import ServerConnection
-from twistedkv.protocols.http2.streams import HTTP2Stream
+from twistedkv.protocols.http2.limits import SMALL_BYTES
 from twistedkv.protocols.rpc import CallPeer
-from twistedkv.protocols.status import LogFailure
 
+_UNKNOWN_REST_BYTES: Final = 256 << 10  # A body without a length gets credit for this much at a time.
+_UNAVAILABLE: Final = (500, 503, 504)  # The JSON APIs differ in the status for a timeout.
 _CONTINUE: Final = encode_block(((b":status", b"100"),))
 
 
-class PlainStream(HTTP2Stream):
-    """One request, and the :class:`~twistedkv.protocols.http.ResponseWriter` for its response.
+class PlainStream(ServerStream):
+    """One request, and the :class:`~twistedkv.protocols.http.ResponseWriter` for its response."""
 
-    Args:
-        hold: adds to the number of request bytes that the connection buffers.
-        log_failure: logs unexpected exceptions.
-    """
-
-    def __init__(
-        self,
-        connection: ServerConnection[Any],
-        stream_id: int,
-        request: PlainRequest,
-        peer: CallPeer,
-        *,
-        hold: Callable[[int], None],
-        log_failure: LogFailure,
-    ) -> None:
+    def __init__(self, connection: CallConnection, stream_id: int, request: PlainRequest, peer: CallPeer) -> None:
         self.on_writable: Callable[[], None] | None = None
         self.stream_id = stream_id
         self._connection = connection
         self._head, self._route, self._date = request
         self._peer = peer
-        self._hold = hold
-        self._log_failure = log_failure
         self._body: list[bytes] = []
         self._size = 0  # The size of the body that was received so far.
         self._held_bytes = 0  # How much of the body is buffered.
@@ -53,10 +39,9 @@ class PlainStream(HTTP2Stream):
 
     # --- called by the connection -----------------------------------------------------------------------
 
-    def start(self, ended: bool) -> None:
-        """Start handling the request. ``ended`` is true if it has no body."""
-        self.remote_closed = ended
-        if ended:
+    def start(self) -> None:
+        """Start handling the request. ``remote_closed`` is true if it has no body."""
+        if self.remote_closed:
             self.data_received(b"")
         elif self._head.expects:
             self._connection.flow.send_headers(self.stream_id, _CONTINUE, 0)
@@ -66,7 +51,9 @@ class PlainStream(HTTP2Stream):
 
         An earlier response would require a reset afterwards (RFC 9113 §8.1), which makes curl 7.88 lose the response.
         """
-        connection, route, length = self._connection, self._route, self._head.length
+        if self._over:
+            return  # The request was refused.
+        route, length = self._route, self._head.length
         self._size += len(data)
         if length and (self._size > length or (self.remote_closed and self._size != length)):
             raise StreamError(self.stream_id, ErrorCode.PROTOCOL_ERROR, "body differs from content-length")
@@ -75,13 +62,28 @@ class PlainStream(HTTP2Stream):
         elif route.too_long is not None:
             self._body.append(data)
             self._held_bytes += len(data)
-            self._hold(len(data))
-        if not self.remote_closed:
-            connection.credit(self)
+            self._connection.hold(self, len(data))
+        if self._over or not self.remote_closed:
+            self.ask_for_data()
         elif self._size > route.limit_bytes and route.too_long is not None:
             self.respond(route.too_long(self._size))
         else:
             self._serve()
+
+    def ask_for_data(self) -> None:
+        if not self._over:
+            is_kept = self._route.too_long is not None and self._size <= self._route.limit_bytes
+            size_bytes = min(self._head.length or self._size + _UNKNOWN_REST_BYTES, self._route.limit_bytes + 1)
+            self._connection.ask_for_data(self, self._size, size_bytes if is_kept else 0)
+
+    def refuse(self, error: KVError) -> None:
+        if not self._over:
+            self._peer.report_error(error)
+            cancel = self._cancel
+            self._release()
+            self.respond(error_text(503 if error.code is Code.UNAVAILABLE else 429, error.text))
+            if cancel is not None:
+                cancel()
 
     def trailers_received(self) -> None:
         self.data_received(b"")
@@ -107,20 +109,31 @@ class PlainStream(HTTP2Stream):
 
     @property
     def writable(self) -> bool:
-        return not (self.stuffed or self._connection.flow.paused)
+        if self._connection.flow.paused:
+            self._connection.block(self)
+            return False
+        return not self.stuffed
 
     @property
     def unsent_bytes(self) -> int:
         return self.queued_bytes
 
+    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+        def admitted() -> None:
+            build()
+            if self._head.method == "GET" and not self._over:  # It may be a long poll.
+                self._connection.release(self)
+
+        if not self._over:
+            self._connection.when_room(self, size_bytes, admitted)
+
     def respond(self, response: CompleteResponse) -> None:
         if self._over:
             return
-        # Admission did not prevent this, because the response was built after the request was admitted.
-        if response.parts and self._connection.has_too_much_unread:
-            response = self._route.dropped or error_text(503, "too many unread answers")
         status, fields, body, measured, parts = response
         size = sum(map(len, parts)) if parts else len(body)
+        if status in _UNAVAILABLE:
+            self._connection.unavailable(self, RequestTimeoutError.text)
         if self._size and is_refusal(status):
             self._connection.count_points(self._size >> 10)
         length = b"%d" % size if measured and status not in BODILESS else b""  # RFC 9110 §8.6
@@ -137,6 +150,7 @@ class PlainStream(HTTP2Stream):
     def begin(self, fields: HeaderFields) -> None:
         if not self._over:
             self._begun = True
+            self._connection.release(self)  # The response may never end.
             block = self._opening(200, HeaderFields.of(fields.block + UNBUFFERED.block))
             self._connection.flow.send_headers(self.stream_id, block, 0)
             self._connection.signal()
@@ -175,10 +189,12 @@ class PlainStream(HTTP2Stream):
     def _serve(self) -> None:
         body = b"".join(self._body)
         self._release()
+        if len(body) > SMALL_BYTES:
+            self._connection.serve(self, len(body))
         try:
             cancel = self._route.handler.serve(body, self._peer, self)
         except Exception as error:
-            self._log_failure(error, self._head.target)
+            self._connection.log_failure(error, self._head.target)
             self._connection.reset(self, ErrorCode.INTERNAL_ERROR)
             self._over = True
             return
@@ -187,7 +203,7 @@ class PlainStream(HTTP2Stream):
 
     def _release(self) -> None:
         self._body.clear()
-        self._hold(-self._held_bytes)
+        self._connection.hold(self, -self._held_bytes)
         self._held_bytes = 0
 
 

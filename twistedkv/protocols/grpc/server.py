@@ -11,9 +11,10 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
-from twistedkv.errors import StoppedError
+from twistedkv.errors import Code, RPCError, StoppedError
 from twistedkv.pb.methods import ENDLESS_PATHS
-from twistedkv.protocols.grpc.call import CallConnection, GrpcCall
+from twistedkv.protocols.grpc.call import GrpcCall
+from twistedkv.protocols.grpc.connection import CallConnection, ServerStream
 from twistedkv.protocols.grpc.framing import PREFIX_BYTES, WHOLE
 from twistedkv.protocols.grpc.heads import GrpcRequest, is_grpc, parse_plain, parse_request
 from twistedkv.protocols.grpc.plain import PlainStream
@@ -22,7 +23,8 @@ from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import END_HEADERS, END_STREAM, ErrorCode, StreamError
 from twistedkv.protocols.http2.hpack import Fields
 from twistedkv.protocols.http2.keepalive import DEFAULT_KEEPALIVE, KeepaliveSettings
-from twistedkv.protocols.http2.limits import SILENT_POINTS, HTTP2Limits
+from twistedkv.protocols.http2.limits import SILENT_POINTS, SMALL_BYTES, HTTP2Limits
+from twistedkv.protocols.limitlog import REFUSED, caused_by
 from twistedkv.protocols.rpc import CallObserver, CallPeer, MethodTable
 from twistedkv.protocols.status import LogFailure
 
@@ -74,7 +76,13 @@ class GrpcServerConnection(CallConnection):
         super().receive(data, now_s)
 
     def take_output(self) -> bytes:
-        data = super().take_output()
+        if self.is_sharing and not self.closing:
+            self.quiet = True
+            self.admit()
+            data = super().take_output()
+            self.after_output()
+        else:
+            data = super().take_output()
         if self.observer is not None:
             self.observer.sent(len(data))
         return data
@@ -119,11 +127,13 @@ class GrpcServerConnection(CallConnection):
     @property
     def next_deadline_s(self) -> float:
         """The earliest time at which :meth:`expire` may have something to do; ``inf`` if it has nothing."""
-        return -inf if self._draining else self._soonest_s
+        return -inf if self._draining else min(self._soonest_s, self.check_s)
 
     def expire(self, now_s: float) -> None:
         """End calls whose deadline has passed."""
         super().expire(now_s)
+        if now_s >= self.check_s:
+            self.check_progress(now_s)
         if now_s < self._soonest_s:
             return
         calls = [stream for stream in self.streams.values() if isinstance(stream, GrpcCall)]
@@ -148,7 +158,7 @@ class GrpcServerConnection(CallConnection):
                     or not self._last_id < stream_id <= self._final_id
                     or not stream_id & 1
                     or len(streams) >= limits.concurrent_streams
-                    or self.flow.unsent_bytes > limits.unsent_bytes
+                    or (self.flow.unsent_bytes and self.has_too_much_unread)
                     or word >> 8 > frames.DEFAULT_FRAME_BYTES
                 ):
                     break
@@ -189,6 +199,8 @@ class GrpcServerConnection(CallConnection):
                 arrived += size + PREFIX_BYTES
                 waiting.remote_closed = True
                 waiting.message = data[stop - size : stop]
+                if size > SMALL_BYTES:
+                    self.serve(waiting, size)
                 try:
                     waiting.method.handler(waiting)
                 except Exception as error:
@@ -225,9 +237,10 @@ class GrpcServerConnection(CallConnection):
 
     def _open(self, stream_id: int, head: GrpcRequest, ended: bool) -> None:
         if head.plain is not None:
-            plain = PlainStream(self, stream_id, head.plain, self._peer, hold=self.hold, log_failure=self.log_failure)
-            self.streams[stream_id] = plain
-            plain.start(ended)
+            plain = self.streams[stream_id] = PlainStream(self, stream_id, head.plain, self._peer)
+            plain.remote_closed = ended
+            if not self._refuses(plain):
+                plain.start()
             return
         method = head.method
         if head.refusal is not None or method is None:
@@ -246,13 +259,27 @@ class GrpcServerConnection(CallConnection):
             self.observer.started(call)
         if self._draining:  # The client has not seen the GOAWAY yet.
             self._end_if_endless(call)
-        if call.done:
+        if call.done or self._refuses(call):
             return
         if not (ended or head.whole) and len(self.streams) > self.limits.free_streams:
             call.silent_points = SILENT_POINTS
             self.count_points(SILENT_POINTS)
         elif ended or len(self.streams) <= _STARTED_STREAMS:
             call.data_received(b"")
+
+    def _refuses(self, stream: ServerStream) -> bool:
+        """Refuse a new call if the client has not read the responses to earlier ones. Returns whether it is refused."""
+        if not self.has_too_much_unread:
+            return False
+        self.count_points(SILENT_POINTS)
+        text = "twistedkv: this connection has too many unread responses; read them first"
+        stream.refuse(caused_by("unread_responses", RPCError(Code.RESOURCE_EXHAUSTED, text)))
+        return True
+
+    def _fail_stream(self, error: StreamError) -> None:
+        if error.code is ErrorCode.REFUSED_STREAM:
+            self._peer.report("concurrent_streams", REFUSED, "see --max-concurrent-streams")
+        super()._fail_stream(error)
 
     def _set_deadline(self, call: GrpcCall, timeout_s: float) -> None:
         call.deadline_s = deadline_s = self._now_s + timeout_s

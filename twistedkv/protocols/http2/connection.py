@@ -40,6 +40,7 @@ class HTTP2Connection(Generic[H]):
         closing: if true, close the transport after writing the result of :meth:`take_output`.
         held: if true, the peer has sent too many control frames: do not read the transport, and call :meth:`resume`
             after ``WINDOW_S``.
+        error: the error of the peer for which the connection is closing.
     """
 
     piece_bytes = 1 << 20  # One call of take_output returns at most this much queued data.
@@ -48,6 +49,7 @@ class HTTP2Connection(Generic[H]):
         self._on_output: Callable[[], None] = lambda: None  # See _announce().
         self.closing = False
         self.held = False
+        self.error: tuple[ErrorCode, str] | None = None
         self.flow = SendQueue(limits.send_buffer_bytes)
         self.limits = limits
         self._inflow = ReceiveWindow(limits.connection_window_bytes)
@@ -55,6 +57,7 @@ class HTTP2Connection(Generic[H]):
         # A cache of parsed header blocks. It is cleared when the decoder's table changes.
         self._memo: dict[bytes, H] = {}
         self.streams: dict[int, HTTP2Stream] = {}
+        self._blocked: dict[HTTP2Stream, None] = {}  # The streams that have found the transport paused.
         self._reset_ids: dict[int, None] = {}
         self._control_frames = ControlFrames(limits.control_frame_points)
         self._waits = 0  # How many times in a row the peer had to wait, and got no response.
@@ -138,7 +141,8 @@ class HTTP2Connection(Generic[H]):
         self.flow.paused = False
         self._unread_bytes = 0
         self.flow.update_quick_bytes()
-        for stream in list(self.streams.values()):
+        blocked, self._blocked = self._blocked, {}
+        for stream in blocked:
             if not stream.stuffed:
                 stream.room()
         if self.flow.turns:
@@ -168,6 +172,11 @@ class HTTP2Connection(Generic[H]):
         if not self.quiet:
             self.quiet = True
             self._on_output()
+
+    def block(self, stream: HTTP2Stream) -> None:
+        """Call the stream's ``room`` method when the transport is no longer paused."""
+        if stream.stream_id in self.streams:
+            self._blocked[stream] = None
 
     def credit(self, stream: HTTP2Stream) -> None:
         """Give the peer credit for data that ``stream`` has consumed, once that is half of the window."""
@@ -460,6 +469,7 @@ class HTTP2Connection(Generic[H]):
         """Remove ``stream`` and its queued data."""
         self.flow.drop(stream)
         self.streams.pop(stream.stream_id, None)
+        self._blocked.pop(stream, None)
 
     def _local_end(self, stream: HTTP2Stream) -> None:
         """Update the state of ``stream`` after we have sent END_STREAM."""
@@ -482,6 +492,7 @@ class HTTP2Connection(Generic[H]):
         """Close the connection after an error of the peer."""
         self.flow.out.append(frames.goaway(self._last_peer_id(), error.code, error.text.encode()))
         self.closing = True
+        self.error = (error.code, error.text)
         self._partial = b""
         self._drop_streams(error.code)
 
@@ -492,5 +503,5 @@ class HTTP2Connection(Generic[H]):
     def _drop_streams(self, code: int) -> None:
         streams, self.streams = self.streams, {}
         for stream in streams.values():
-            self.flow.drop(stream)
+            self._forget(stream)
             stream.closed(code)

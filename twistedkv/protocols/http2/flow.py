@@ -12,6 +12,7 @@ from twistedkv.protocols.http2.streams import HTTP2Stream
 from twistedkv.protocols.parts import COPIED_BYTES, PIECE_BYTES, Part, take
 
 _TINY_BYTES: Final = 1024  # Sending a message of this size takes no longer than creating it.
+_MAX_OVERTAKES: Final = 64  # After this many small messages have gone first, a large one has its turn.
 
 _HEAD_PACK: Final = HEAD.pack
 
@@ -49,8 +50,8 @@ class SendQueue:
     """Outgoing frames, and the data of streams that have to wait for a flow control window.
 
     A little data that fits the windows becomes a frame at once. Other data is queued in its stream, without a copy.
-    Streams take turns, one frame each, so that a large response does not delay small ones (RFC 9113 §5.2.1 leaves the
-    order to us).
+    Streams take turns, one frame each, and small messages go first, so that large responses do not delay them (RFC
+    9113 §5.2.1 leaves the order to us).
 
     Args:
         send_buffer_bytes: a stream with more queued data is ``stuffed``.
@@ -60,6 +61,7 @@ class SendQueue:
         "_credited_bytes",
         "_dropped_turns",
         "_header_blocks",
+        "_overtakes",
         "_send_buffer_bytes",
         "framed_bytes",
         "initial_window",
@@ -88,6 +90,7 @@ class SendQueue:
         self.turns: deque[HTTP2Stream] = deque()  # The streams with queued data and room in their own window.
         # The number of streams that were dropped while in ``turns``, since that was last cleaned.
         self._dropped_turns = 0
+        self._overtakes = 0  # The number of small messages put first in ``turns`` since a large frame was sent.
         self.unsent_bytes = 0  # The total size of all queues.
         self.pumped_bytes = 0  # The bytes sent from the queues so far.
         # On the fast path, a stream that has sent nothing yet may send a DATA frame up to this size, if it fits
@@ -167,7 +170,11 @@ class SendQueue:
         """Add ``stream`` to the turns if it has queued data and room in its window."""
         if stream.queue and not stream.in_turn and self.initial_window + stream.send_delta > 0:
             stream.in_turn = True
-            self.turns.append(stream)
+            if stream.queued_bytes <= _TINY_BYTES and self._overtakes < _MAX_OVERTAKES:
+                self._overtakes += 1
+                self.turns.appendleft(stream)
+            else:
+                self.turns.append(stream)
             self.quick_bytes = 0
 
     def drop(self, stream: HTTP2Stream) -> None:
@@ -203,6 +210,8 @@ class SendQueue:
             self.unsent_bytes -= size
             self.pumped_bytes += size
             stream.send_delta -= size
+            if size > _TINY_BYTES:
+                self._overtakes = 0
             self.out += (_HEAD_PACK(size << 8, frames.DATA, stream.stream_id), *take(queue, size))
             if stream.stuffed and stream.queued_bytes <= self._send_buffer_bytes:
                 stream.stuffed = False

@@ -1,8 +1,8 @@
 """Limits that protect the server from abusive connections.
 
-Exceeding a limit closes the connection by GOAWAY with ENHANCE_YOUR_CALM (RFC 9113 §10.5), with two exceptions. Too many
-concurrent streams: the new stream is refused. Too many frames that ask for nothing: at first the connection is not read
-for a while, so that others are served.
+A client that sends too many frames that ask for nothing is not read for a while, so that others are served. If it goes
+on, or its headers are too large, the connection is closed by GOAWAY with ENHANCE_YOUR_CALM (RFC 9113 §10.5). For the
+memory of requests and responses, see :mod:`twistedkv.protocols.grpc.connection`.
 
 The defaults allow the busiest legitimate clients that we know: grpc-go sends one PING per round trip to estimate the
 bandwidth, and a client that cancels all its watches resets all their streams at once.
@@ -17,10 +17,10 @@ from twistedkv.protocols.http2.frames import ErrorCode, ProtocolError
 
 WINDOW_S: Final = 0.2
 MAX_WAITS: Final = 25  # A connection is closed if it waits for more windows in a row, and gets no response meanwhile.
-LARGE_RESPONSES: Final = 8  # This many responses of any size do not count as unread, because reading one may take long.
 RESET_POINTS: Final = 20  # The cost of a stream that is reset as soon as it is opened, or after an error of the peer.
 SILENT_POINTS: Final = 4  # The cost of a stream until its first data, if more than ``free_streams`` are open.
 CALL_BYTES: Final = 2048  # The approximate memory of an open call, without its request.
+SMALL_BYTES: Final = 1024  # A request or a response up to this size never waits for memory.
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,8 +34,10 @@ class HTTP2Limits:
     header_list_bytes: int = 65536
     continuation_frames: int = 16  # The limit for one header block.
     control_frame_points: int = 5_000  # The limit for one window. See ControlFrames.
-    unsent_bytes: int = 64 << 20  # With more unread responses than this, a further request closes the connection.
-    held_bytes: int = 64 << 20  # The limit for incomplete requests and for the data of paused calls.
+    request_bytes: int = 16 << 20  # With more requests in progress than this, further ones wait at the client.
+    response_bytes: int = 4 << 20  # With more room than this reserved for responses, further ones wait to be built.
+    unsent_bytes: int = 128 << 20  # With more unread responses than this, further calls are refused.
+    held_bytes: int = 64 << 20  # With more incomplete requests and data of paused calls, a call that grows is refused.
     connection_window_bytes: int = 16 << 20  # The receive window of the connection.
     stream_window_bytes: int = 1 << 20  # The receive window of a stream.
     send_buffer_bytes: int = 64 << 10  # A stream with more queued data is not writable.

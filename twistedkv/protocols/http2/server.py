@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from heapq import nlargest
 from math import inf
 from typing import Final, TypeVar
 
@@ -11,7 +10,7 @@ from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.connection import HTTP2Connection
 from twistedkv.protocols.http2.frames import MAX_STREAM_ID, ErrorCode, ProtocolError, StreamError
 from twistedkv.protocols.http2.keepalive import DEFAULT_KEEPALIVE, KeepaliveSettings, PingLimiter
-from twistedkv.protocols.http2.limits import LARGE_RESPONSES, RESET_POINTS, HTTP2Limits, limit_exceeded
+from twistedkv.protocols.http2.limits import RESET_POINTS, HTTP2Limits
 from twistedkv.protocols.http2.streams import HTTP2Stream
 from twistedkv.protocols.parts import PIECE_BYTES
 
@@ -174,15 +173,7 @@ class ServerConnection(HTTP2Connection[H]):
         head = self._head_of(stream_id, block)
         if len(self.streams) >= self.limits.concurrent_streams:
             raise StreamError(stream_id, ErrorCode.REFUSED_STREAM, "too many streams")  # RFC 9113 §5.1.2
-        if self.flow.unsent_bytes and self.has_too_much_unread:
-            raise limit_exceeded("too many unread answers")
         self._open(stream_id, head, bool(flags & frames.END_STREAM))
-
-    @property
-    def has_too_much_unread(self) -> bool:
-        """Whether the responses that the client has not read exceed the limit, not counting the few largest ones."""
-        excess = self.flow.unsent_bytes - self.limits.unsent_bytes
-        return excess > 0 and excess > sum(nlargest(LARGE_RESPONSES, [s.queued_bytes for s in self.streams.values()]))
 
     @property
     def blocked_bytes(self) -> int:
@@ -207,6 +198,7 @@ class ServerConnection(HTTP2Connection[H]):
 
     def _local_end(self, stream: HTTP2Stream) -> None:
         self.streams.pop(stream.stream_id, None)
+        self._blocked.pop(stream, None)
         if not stream.remote_closed:
             # RFC 9113 §8.1: the response is complete, so the client need not send the rest of the request.
             self._send_reset(stream.stream_id, ErrorCode.NO_ERROR)

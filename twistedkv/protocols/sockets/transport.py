@@ -73,19 +73,25 @@ _log = Logger()
 
 
 class ProtocolFactory(ServerFactory):
-    """Calls ``build`` for each new connection. If it returns None, the connection is closed."""
+    """Calls ``build`` for each new connection. If it returns None, ``refused`` gets the closed one's address."""
 
     noisy = False
 
-    def __init__(self, build: Callable[[], Protocol | None]) -> None:
+    def __init__(
+        self, build: Callable[[], Protocol | None], refused: Callable[[IAddress | None], None] = lambda _: None
+    ) -> None:
         self._build = build
+        self._refused = refused
 
     def logPrefix(self) -> str:
         """The name of our ports in Twisted's log. An embedding application may log its own ports there, too."""
         return "twistedkv"
 
     def buildProtocol(self, addr: IAddress | None) -> Protocol | None:
-        return self._build()
+        protocol = self._build()
+        if protocol is None:
+            self._refused(addr)
+        return protocol
 
 
 def tcp_endpoint(

@@ -38,6 +38,7 @@ from twisted.python.failure import Failure
 from twisted.python.threadpool import ThreadPool
 
 from twistedkv.errors import Code, RPCError, TooManyRequestsError
+from twistedkv.protocols.limitlog import caused_by
 from twistedkv.scheduling.deferreds import DeferredGroup
 
 COST: Final = 10  # Go's bcrypt.DefaultCost: 2**10 rounds
@@ -103,7 +104,7 @@ class PasswordHasher:
         if len(password) > _MAX_BYTES:
             return fail(RPCError(Code.INVALID_ARGUMENT, f"the password has more than {_MAX_BYTES} bytes"))
         if self._is_queue_full:
-            return fail(TooManyRequestsError())
+            return fail(caused_by("password_checks", TooManyRequestsError()))
         hashing: Deferred[str] = self._threads.run(self._in_thread, partial(_hash, password, self._cost))
         return hashing
 
@@ -123,7 +124,7 @@ class PasswordHasher:
         is_running = digest in self._callers  # Another connection has started the same check.
         caller_bytes = _CALLER_BYTES + _COPIES * (len(user) + len(password))
         if self.waiting_bytes + caller_bytes > MAX_WAITING_BYTES or (self._is_queue_full and not is_running):
-            return fail(TooManyRequestsError())
+            return fail(caused_by("password_checks", TooManyRequestsError()))
         self.waiting_bytes += caller_bytes
         answer = self._callers.setdefault(digest, DeferredGroup()).add()
         answer.addBoth(self._stop_waiting, caller_bytes)

@@ -37,6 +37,7 @@ from twistedkv.pb.encode import varint, varint_of_id
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.pb.rpc_pb2 import AlarmRequest, PutRequest
+from twistedkv.protocols.limitlog import caused_by
 from twistedkv.protocols.peer.interfaces import PeerTransport
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import ProposalDropped, Role
@@ -66,6 +67,7 @@ V2_MAX_BYTES: Final = 12 << 20
 
 # The limit on unapplied entries (etcd server/etcdserver/v3_server.go, maxGapBetweenApplyAndCommitIndex).
 _MAX_UNAPPLIED = 5_000
+_FEW_WRITES_BYTES: Final = 32 << 10  # However small these writes are, they do not fill the log.
 _LARGE_BYTES: Final = 16 << 10
 _HEADER_TAG: Final = varint(100 << 3 | 2)  # InternalRaftRequest.header
 # These are indexed by the length of the ID.
@@ -169,7 +171,7 @@ class ProposalQueue:
             or self.waiters.size_bytes > MAX_WAITING_BYTES
             or not self.memory.admits_writes(self.waiters.size_bytes)
         ):
-            waiter.fail(TooManyRequestsError())
+            waiter.fail(caused_by("pending_writes", TooManyRequestsError()))
             return 0
         return self.new_id()
 
@@ -183,7 +185,7 @@ class ProposalQueue:
         decoded: DecodedRequest | None = None,
     ) -> None:
         if len(data) > limit_bytes or (len(data) > ALWAYS_FITS_BYTES and not self._can_be_stored(data)):
-            waiter.fail(RequestTooLargeError())
+            waiter.fail(caused_by("request_size", RequestTooLargeError()))
             return
         self.pending_bytes += len(data)
         self._pending[request_id] = data
@@ -365,6 +367,11 @@ class ProposalQueue:
         return RequestTimeoutError() if good else ConnectionLostTimeoutError()
 
 
+def is_far_behind(raft_log: RaftLog, applier: Applier) -> bool:
+    """Whether so many entries are not applied that the member takes no more writes."""
+    return min(raft_log.committed, raft_log.durable_commit) - applier.applied_index > _MAX_UNAPPLIED
+
+
 @dataclass(kw_only=True, eq=False)
 class Proposer:
     """Accepts requests, unless the member is stopped, overloaded or out of disk space."""
@@ -390,9 +397,8 @@ class Proposer:
         """Propose a request, in its client's turn; see :meth:`ProposalQueue.add`."""
         if len(body) > _LARGE_BYTES and self.proposals.memory.is_limited:
             decoded = None  # Under a memory limit, decoding it again is better than keeping more copies of its values.
-        queues = self.write_queues
-        if (queues.contention.was_shared or queues.held_bytes) and queues.takes(waiter):
-            queues.add(waiter, len(body), partial(self.propose, body, leading=leading, decoded=decoded))
+        if self._must_queue(waiter):
+            self.write_queues.add(waiter, len(body), partial(self.propose, body, leading=leading, decoded=decoded))
         elif self._takes_more(waiter):
             self.proposals.add(body, waiter, leading=leading, decoded=decoded)
             self.lifecycle.wake()
@@ -424,9 +430,10 @@ class Proposer:
         self, fields: bytes, waiter: Waiter[Any], *, leading: bool = False, decoded: ValueSet | None = None
     ) -> None:
         """Propose a request of the v2 API; see :meth:`ProposalQueue.add_v2`."""
-        queues = self.write_queues
-        if (queues.contention.was_shared or queues.held_bytes) and queues.takes(waiter):
-            queues.add(waiter, len(fields), partial(self.propose_v2, fields, leading=leading, decoded=decoded))
+        if self._must_queue(waiter):
+            self.write_queues.add(
+                waiter, len(fields), partial(self.propose_v2, fields, leading=leading, decoded=decoded)
+            )
         elif self._takes_more(waiter):
             self.proposals.add_v2(fields, waiter, leading=leading, decoded=decoded)
             self.lifecycle.wake()
@@ -444,14 +451,24 @@ class Proposer:
         self.lifecycle.wake()
         return done
 
+    def _must_queue(self, waiter: Waiter[Any]) -> bool:
+        # The conditions in the parentheses save several calls for most requests.
+        queues = self.write_queues
+        return (
+            queues.contention.was_shared
+            or queues.held_bytes > 0
+            or queues.waiters.size_bytes > _FEW_WRITES_BYTES
+            or self.raft_log.committed - self.applier.applied_index > _MAX_UNAPPLIED
+        ) and queues.takes(waiter)
+
     def _takes_more(self, waiter: Waiter[Any]) -> bool:
         """Whether another request is accepted now. If not, ``waiter`` gets the error."""
         # The first parts of the conditions save a call for every request.
         raft_log, applied = self.raft_log, self.applier.applied_index
         if self.lifecycle.stopped:
             waiter.fail(StoppedError())
-        elif raft_log.committed - applied > _MAX_UNAPPLIED and raft_log.durable_commit - applied > _MAX_UNAPPLIED:
-            waiter.fail(TooManyRequestsError())
+        elif raft_log.committed - applied > _MAX_UNAPPLIED and is_far_behind(raft_log, self.applier):
+            waiter.fail(caused_by("unapplied_entries", TooManyRequestsError()))
         elif self.writer.failure and self.writer.full:
             waiter.fail(NoSpaceError())
         else:

@@ -33,10 +33,10 @@ from typing import Final, Generic, Protocol, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
-from twisted.logger import Logger
 
 from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.errors import Code, KVError, RPCError, StoppedError
+from twistedkv.protocols.limitlog import caused_by
 from twistedkv.protocols.rpc import Call, CallPeer
 from twistedkv.scheduling.fairness import Client
 from twistedkv.scheduling.slices import Steps
@@ -44,12 +44,14 @@ from twistedkv.scheduling.slices import Steps
 K = TypeVar("K", bound=Hashable)
 T = TypeVar("T")
 
+TINY_READ_BYTES = 16 << 10  # A read that needs at most this much does not wait for small ones either.
+TINY_READS_BYTES = 64 << 20  # The limit for a member's tiny reads that are running or unread.
 SMALL_READ_BYTES = 1 << 20  # A read that needs more than this is large.
 SMALL_READS_BYTES = 128 << 20  # The limit for a member's small reads that are running or unread.
 LARGE_READS_BYTES = 256 << 20  # The same limit for its large reads.
 
-# The limit for the reads of one connection, half for the small and half for the large ones. It must not exceed
-# ``HTTP2Limits.unsent_bytes``, or a connection would be closed while its further reads only have to wait.
+# The limit for the reads of one connection, half for the small and half for the large ones. With the tiny ones, it
+# must stay below ``HTTP2Limits.unsent_bytes``, or calls would be refused while its further reads only have to wait.
 CONNECTION_BYTES = 64 << 20
 
 # These apply to the small reads and to the large reads separately.
@@ -66,12 +68,11 @@ READ_RATE_POLLS = 100
 _CALL_BYTES: Final = 2_000  # The memory of a call, without its request.
 _REQUEST_COPIES: Final = 4  # A request is held both as received and decoded, which takes several times its size.
 
-_log = Logger()
-
 
 class ResponseTooLargeError(KVError):
     """A response does not fit in the memory limit. In a cgroup, it would get the member killed."""
 
+    _limit = "memory"  # See twistedkv.protocols.limitlog.
     code = Code.RESOURCE_EXHAUSTED
     text = (
         "twistedkv: the response is too large for the member's memory limit; read the range in smaller pages, "
@@ -301,7 +302,7 @@ class ReadPool:
             of_client = max(self._queue.values(), key=lambda queue: sum(read.waiting_bytes for read in queue))
             busiest = max(of_client, key=lambda read: read.waiting_bytes)
             error = RPCError(Code.RESOURCE_EXHAUSTED, "twistedkv: too many reads are waiting; send fewer at a time")
-            self._refuse(next(reversed(busiest.waiting)), error)
+            self._refuse(next(reversed(busiest.waiting)), caused_by("pending_reads", error))
         self._grant()
 
     def _dequeue(self, reservation: ReadReservation) -> None:
@@ -442,13 +443,8 @@ class ReadPool:
             for reservation in unread.values():
                 self._end(reservation)
             for call in unread:
+                call.peer.report("unread_responses", "discarded a response", "the client reads too slowly")
                 call.abandon()
-            if unread:
-                _log.warn(
-                    "discarded {count} responses that {host} reads too slowly, because other reads need the memory",
-                    count=len(unread),
-                    host=next(iter(unread)).peer.host or "a local client",
-                )
             self._grant()
 
 
@@ -462,6 +458,7 @@ class ReadMemory:
 
     def __init__(self, clock: IReactorTime, memory: MemoryLimit = UNLIMITED) -> None:
         self.limit = memory.hard
+        self.tiny = ReadPool(clock, lambda: memory.scaled(TINY_READS_BYTES))
         self.small = ReadPool(clock, lambda: memory.scaled(SMALL_READS_BYTES))
         self.large = ReadPool(clock, lambda: memory.scaled(LARGE_READS_BYTES))
         self.views = MemoryAccount[Call]()
@@ -469,7 +466,7 @@ class ReadMemory:
     def reserve(self, call: ReadCall, size_bytes: int) -> ReadReservation:
         """See :meth:`ReadPool.reserve`."""
         pool = self.small if size_bytes <= SMALL_READ_BYTES else self.large
-        return pool.reserve(call, size_bytes)
+        return (self.tiny if size_bytes <= TINY_READ_BYTES else pool).reserve(call, size_bytes)
 
     def check(self, response_bytes: int) -> None:
         """Raise ResponseTooLargeError unless a response of this counted size fits now."""
@@ -511,6 +508,7 @@ class ReadMemory:
 
     def stop(self) -> None:
         """Cancel the timers, and fail the reads that wait."""
+        self.tiny.stop()
         self.small.stop()
         self.large.stop()
 

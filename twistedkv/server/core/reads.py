@@ -19,6 +19,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from twistedkv.errors import KVError, RequestTimeoutError, StoppedError, TooManyRequestsError
+from twistedkv.protocols.limitlog import caused_by
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.persistence.walownership import WALOwnership
 
@@ -123,7 +124,7 @@ class ReadIndexQueue:
     def _add(self, read: PendingRead) -> None:
         # Reads that need no state are the member's own, for its leases.
         if read.needs_state and self.count >= MAX_READS:
-            read.fail(TooManyRequestsError())
+            read.fail(caused_by("pending_reads", TooManyRequestsError()))
             return
         self.count += 1
         self._next_round.append(read)

@@ -1,8 +1,10 @@
-"""Lets clients take turns with their writes while the log of a shared member is busy.
+"""Lets writes wait for room in the log, and lets clients take turns while the log of a shared member is busy.
 
 Entries are applied in the order of the log, so a write waits for all that were proposed before it. Therefore a client
 may only have its share in the log, and its further writes wait here, in its own queue. Only this member's clients
 take turns here; the leader takes the proposals of other members as they come.
+
+The wait has no timeout as long as entries are applied. A write whose call has ended is dropped.
 """
 
 from __future__ import annotations
@@ -15,16 +17,20 @@ from typing import Any, Final, NamedTuple
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from twistedkv.config.memory import UNLIMITED, MemoryLimit
-from twistedkv.errors import RequestTimeoutError, StoppedError, TooManyRequestsError
+from twistedkv.errors import Code, RequestTimeoutError, RPCError, StoppedError, TooManyRequestsError
+from twistedkv.protocols.limitlog import caused_by
 from twistedkv.scheduling.fairness import MEMBER, Client, ContentionDetector
 from twistedkv.server.waiters import RequestWaiters, Waiter
 
-SHARED_LOG_BYTES = 2 << 20  # The limit for writes that are proposed but not applied. Waiting clients share it equally.
+LOG_BYTES = 32 << 20  # The limit for writes that are proposed but not applied.
+SHARED_LOG_BYTES = 2 << 20  # That limit while several clients use the member. Those that wait share it equally.
 SMALL_BYTES = 64 << 10  # This much of a client's writes is proposed at once, however busy the log and the database are.
-MAX_HELD_BYTES = 128 << 20  # If all queued writes exceed this size, the client with the most is refused.
+MAX_HELD_BYTES = 256 << 20  # If all queued writes exceed this size, the client with the most is refused.
+STALLED_S = 2.0  # Writes wait for a member that is far behind, unless it has applied nothing for this long.
 
 # This is added to the size of each write, because even an empty write takes as long as this many bytes.
 _ENTRY_BYTES: Final = 4 << 10
+_WRITE_BYTES: Final = 2 << 10  # The memory of a queued write, without its request.
 _CHECK_S: Final = 0.01  # While writes wait, timeouts and room in the database are checked at this interval.
 
 Propose = Callable[[Waiter[Any]], None]
@@ -34,7 +40,11 @@ class _Write(NamedTuple):
     propose: Propose
     waiter: Waiter[Any]
     size_bytes: int
-    deadline_s: float
+    queued_s: float
+
+    @property
+    def held_bytes(self) -> int:
+        return self.size_bytes - _ENTRY_BYTES + _WRITE_BYTES
 
 
 @dataclass(eq=False, slots=True)
@@ -52,12 +62,15 @@ class WriteQueues:
     Args:
         waiters: the requests that are proposed.
         is_backlog_high: whether the database is so far behind that more large writes would soon pause all of them.
-        timeout_s: the longest wait in a queue.
+        is_far_behind: whether so many entries are not applied that a further write would be refused.
+        timeout_s: the longest wait in a queue while nothing is applied.
     """
 
     contention: ContentionDetector
     waiters: RequestWaiters
     is_backlog_high: Callable[[], bool]
+    is_far_behind: Callable[[], bool]
+    applied_index: Callable[[], int]
     clock: IReactorTime
     timeout_s: float
     memory: MemoryLimit = UNLIMITED
@@ -67,10 +80,12 @@ class WriteQueues:
         self._queues: dict[Client, _Queue] = {}
         self._timer: IDelayedCall | None = None
         self._is_advancing = False
+        self._limit_bytes = min(LOG_BYTES, self.memory.max_write_bytes)
+        self._applied = (-1, 0.0)  # The applied index, and when it was first seen.
 
     def takes(self, waiter: Waiter[Any]) -> bool:
         """Whether the write of this waiter has to go through :meth:`add`. A member's own writes never do."""
-        return (bool(self._queues) or self._is_busy()) and client_waiting(waiter) != MEMBER
+        return (bool(self._queues) or self._is_busy() or self._is_full()) and client_waiting(waiter) != MEMBER
 
     def add(self, waiter: Waiter[Any], size_bytes: int, propose: Propose) -> None:
         """Call ``propose`` with a waiter when it is the client's turn, perhaps at once, or fail ``waiter``."""
@@ -78,15 +93,15 @@ class WriteQueues:
         queue = self._queues.get(client)
         if queue is None:
             queue = self._queues[client] = _Queue(client)
-        write = _Write(propose, waiter, size_bytes + _ENTRY_BYTES, self.clock.seconds() + self.timeout_s)
+        write = _Write(propose, waiter, size_bytes + _ENTRY_BYTES, self.clock.seconds())
         queue.writes.append(write)
-        self._count(queue, write.size_bytes)
+        self._count(queue, write.held_bytes)
         self._advance(queue)
         while self.held_bytes > MAX_HELD_BYTES or (
             self.held_bytes and not self.memory.admits_writes(self.held_bytes + self.waiters.size_bytes)
         ):
             longest = max(self._queues.values(), key=lambda queue: queue.held_bytes)
-            self._refuse(longest, longest.writes.pop(), TooManyRequestsError())
+            self._refuse(longest, longest.writes.pop(), caused_by("pending_writes", TooManyRequestsError()))
 
     def stop(self) -> None:
         """Fail the writes that wait."""
@@ -102,9 +117,25 @@ class WriteQueues:
         queue.proposed_bytes -= size_bytes
         self._advance(queue)
 
+    def _log_bytes(self) -> int:
+        return self.waiters.size_bytes + len(self.waiters) * _ENTRY_BYTES
+
     def _is_busy(self) -> bool:
-        log_bytes = self.waiters.size_bytes + len(self.waiters) * _ENTRY_BYTES
-        return (log_bytes > SHARED_LOG_BYTES or self.is_backlog_high()) and self.contention.is_shared
+        return (self._log_bytes() > SHARED_LOG_BYTES or self.is_backlog_high()) and self.contention.is_shared
+
+    def _is_full(self) -> bool:
+        return self._log_bytes() > self._limit_bytes or (self.is_far_behind() and self._stalled_s() < STALLED_S)
+
+    def _stalled_s(self) -> float:
+        """For how long nothing has been applied, as far as that was observed."""
+        index, now_s = self.applied_index(), self.clock.seconds()
+        if index != self._applied[0]:
+            self._applied = (index, now_s)
+        return now_s - self._applied[1]
+
+    def _waited_s(self, write: _Write) -> float:
+        """The part of the wait that counts towards the timeout."""
+        return min(self.clock.seconds() - write.queued_s, self._stalled_s())
 
     def _advance(self, queue: _Queue) -> None:
         """Propose what the client may have in the log now."""
@@ -113,15 +144,25 @@ class WriteQueues:
             try:
                 while queue.writes and self._has_turn(queue):
                     write = queue.writes.popleft()
-                    self._count(queue, -write.size_bytes)
-                    queue.proposed_bytes += write.size_bytes
-                    write.propose(_Proposed(self, queue, write))
+                    if has_ended(write.waiter):
+                        self._refuse(queue, write, RPCError(Code.CANCELLED, "context canceled"))
+                    elif (
+                        self._waited_s(write) > self.timeout_s / 2
+                    ):  # Earlier writes have timed out, and so would this.
+                        self._refuse(queue, write, RequestTimeoutError())
+                    else:
+                        self._count(queue, -write.held_bytes)
+                        queue.proposed_bytes += write.size_bytes
+                        write.propose(_Proposed(self, queue, write))
             finally:
                 self._is_advancing = False
         self._schedule_or_remove(queue)
 
     def _has_turn(self, queue: _Queue) -> bool:
-        if queue.proposed_bytes + queue.writes[0].size_bytes <= SMALL_BYTES or not self.contention.is_shared:
+        is_small = queue.proposed_bytes + queue.writes[0].size_bytes <= SMALL_BYTES
+        if self._is_full() and (not is_small or self.is_far_behind()):
+            return False
+        if is_small or not self.contention.is_shared:
             return True
         return queue.proposed_bytes * len(self._queues) < SHARED_LOG_BYTES and not self.is_backlog_high()
 
@@ -134,14 +175,13 @@ class WriteQueues:
 
     def _check(self) -> None:
         self._timer = None
-        now_s = self.clock.seconds()
-        for queue in list(self._queues.values()):
-            while queue.writes and queue.writes[0].deadline_s <= now_s:
+        for queue in sorted(self._queues.values(), key=lambda queue: queue.writes[0].queued_s if queue.writes else 0):
+            while queue.writes and self._waited_s(queue.writes[0]) >= self.timeout_s:
                 self._refuse(queue, queue.writes.popleft(), RequestTimeoutError())
             self._advance(queue)
 
     def _refuse(self, queue: _Queue, write: _Write, error: Exception) -> None:
-        self._count(queue, -write.size_bytes)
+        self._count(queue, -write.held_bytes)
         if not queue.writes:
             self._schedule_or_remove(queue)
         write.waiter.fail(error)
@@ -183,6 +223,11 @@ class _Proposed:
     def fail(self, error: BaseException) -> None:
         self._queues.answered(self._queue, self._size_bytes)
         self._waiter.fail(error)
+
+
+def has_ended(waiter: Waiter[Any]) -> bool:
+    """Whether the call of a write has ended. A change through the HTTP API or v2 goes on without its client."""
+    return bool(getattr(waiter, "done", False))
 
 
 def client_waiting(waiter: Waiter[Any]) -> Client:

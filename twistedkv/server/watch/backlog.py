@@ -10,15 +10,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from twisted.logger import Logger
-
 from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.protocols.rpc import Call
 from twistedkv.state.watch.events import EncodedResponse
 
 BACKLOG_BYTES = 512 << 20  # The limit for unread events. Beyond it, the stream that has been full longest ends.
-
-_log = Logger()
 
 
 class WatchBacklog:
@@ -69,9 +65,6 @@ class WatchBacklog:
                 self._total_bytes -= response.size
 
     def _abandon(self, call: Call) -> None:
-        _log.warn(
-            "ended a watch stream that {host} does not read, because too many events are waiting for clients",
-            host=call.peer.host or "a local client",
-        )
+        call.peer.report("unread_events", "ended a watch stream", "too many events are waiting for clients")
         self.discard(call)
         call.abandon()

@@ -14,6 +14,7 @@ from twisted.internet.interfaces import IDelayedCall
 
 from twistedkv.errors import CompactedError
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
+from twistedkv.protocols.limitlog import REFUSED
 from twistedkv.protocols.rpc import Call
 from twistedkv.scheduling.slices import Steps
 from twistedkv.server.watch.feed import WatchFeed
@@ -99,6 +100,7 @@ class WatchStream:
         self.hub = hub
         self._feed = hub.shared  # The feed that has all open watches of this stream.
         self._client = call.client
+        self._peer = call.peer
         self._denial = denial
         self._notify_from = 0  # An earlier feed may have sent events up to this revision, so no notice may be lower.
         self.outbox = StreamOutbox(call, hub.delivery, self._has_room)
@@ -136,6 +138,7 @@ class WatchStream:
             refusal = "mvcc: duplicate watch ID provided on the WatchStream"
         elif hub.watch_bytes + _size_of(key, range_end) > MAX_WATCH_BYTES:
             refusal = "twistedkv: this member has too many watches"
+            self._peer.report("watches", REFUSED, refusal)
         if refusal:
             self._send(WatchResponse(watch_id=_NO_ID, created=True, canceled=True, cancel_reason=refusal), revision)
             return

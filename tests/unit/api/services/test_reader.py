@@ -14,7 +14,7 @@ from twistedkv.errors import CompactedError, NoDatabaseError, PermissionDeniedEr
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.history_pb2 import TimesRequest
-from twistedkv.pb.methods import RANGE
+from twistedkv.pb.methods import PUT, RANGE, TXN
 from twistedkv.protocols.http2.frames import ErrorCode
 from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.rpc import CallPeer, MethodTable
@@ -318,7 +318,7 @@ class TransportTests(ReaderCase):
         self.assertEqual(min(client.server.flow.unsent_bytes for client in clients), 0)
 
     def test_many_reads_wait_instead_of_closing_the_connection(self) -> None:
-        """Small and large reads wait for their client before the connection would be closed for unread responses."""
+        """Small and large reads wait for their client before calls would be refused for unread responses."""
         self.patch(readmemory, "SMALL_READ_BYTES", 30_000)
         self.patch(readmemory, "CONNECTION_BYTES", 1_000_000)
         self.put(b"small", bytes(10_000))
@@ -330,8 +330,42 @@ class TransportTests(ReaderCase):
             client.send(RANGE.path, pb.RangeRequest(key=key, range_end=key + b"0").SerializeToString())
             client.pump()
             self.member.turn()
-        self.assertIsNone(client.goaway)
+        self.assertEqual([each for each in client.answers.values() if "grpc-status" in each.headers], [])
         self.assertTrue(self.memory.small.waiting_bytes and self.memory.large.waiting_bytes)
+
+    def test_all_responses_wait_for_room(self) -> None:
+        """A write is not proposed until its response has room."""
+        value, get = bytes(20_000), pb.RangeRequest(key=b"v")
+        self.put(b"v", value)
+        read, write = pb.RequestOp(request_range=get), pb.RequestOp(request_put=pb.PutRequest(key=b"other"))
+        for method, request in (
+            (RANGE, get),
+            (TXN, pb.TxnRequest(success=[read])),
+            (TXN, pb.TxnRequest(success=[write, read])),
+            (PUT, pb.PutRequest(key=b"v", ignore_value=True, prev_kv=True)),
+        ):
+            client = H2Client(HTTP2Limits(response_bytes=100_000), table=self.table)
+            client.auto_ack = False
+            streams = [client.send(method.path, request.SerializeToString()) for _ in range(50)]
+            for _ in range(10):
+                client.pump()
+                self.member.turn()
+            self.assertLess(client.server.flow.unsent_bytes, 130_000)
+            client.auto_ack = True
+            client.h2.increment_flow_control_window(1 << 30)
+            for _ in range(100):
+                client.pump()
+                self.member.turn()
+            self.assertEqual([value in client.answers[each].body for each in streams], 50 * [True])
+
+    def test_a_tiny_read_does_not_wait_for_small_ones(self) -> None:
+        self.patch(readmemory, "CONNECTION_BYTES", 200_000)
+        self.put(b"v", bytes(40_000))
+        peer = CallPeer("192.0.2.7", 4711, None, True)
+        small = [self.begin("Range", pb.RangeRequest(key=b"v"), peer, SlowCall) for _ in range(10)]
+        tiny = self.begin("Range", pb.RangeRequest(key=b"k00", range_end=b"k02"), peer)
+        self.settle()
+        self.assertEqual((small[-1].done, tiny.done), (False, True))
 
     def test_json(self) -> None:
         gateway = JSONGateway(

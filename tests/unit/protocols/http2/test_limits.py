@@ -15,15 +15,16 @@ from tests.support.protocols.grpcpeers import (
     framed,
     put_bytes,
 )
-from twistedkv.errors import Code
+from twistedkv.errors import Code, TooManyRequestsError
+from twistedkv.protocols.grpc.connection import LARGE_RESPONSES
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode
 from twistedkv.protocols.http2.keepalive import KeepaliveSettings
-from twistedkv.protocols.http2.limits import LARGE_RESPONSES, MAX_WAITS, SILENT_POINTS, WINDOW_S, HTTP2Limits
+from twistedkv.protocols.http2.limits import MAX_WAITS, SILENT_POINTS, WINDOW_S, HTTP2Limits
 
 
 class LimitTests(SynchronousTestCase):
-    """Exceeding a limit closes the connection with ENHANCE_YOUR_CALM; reaching it does not."""
+    """Exceeding a limit delays the client, refuses a call or closes the connection; reaching it does not."""
 
     def check_calm(self, client: H2Client) -> None:
         """Check that the connection is closing with ENHANCE_YOUR_CALM, without open calls."""
@@ -181,35 +182,27 @@ class LimitTests(SynchronousTestCase):
         client.raw(frames.frame(frames.CONTINUATION, 0, 1))
         self.check_calm(client)
 
-    def test_unread_answers(self) -> None:
-        """New requests are refused while too many responses are unread."""
-        client = H2Client(HTTP2Limits(unsent_bytes=100_000))
-        client.auto_ack = False
-        for _ in range(LARGE_RESPONSES + 1):
-            client.send(LATER, b"")
-            client.pump()
-            client.service.calls[-1].reply(bytes(200_000))
-            client.pump()
-        self.assertFalse(client.server.closing)  # a client may ask more while it reads a few large answers
-        client.send(LATER, b"")
-        client.pump()
-        self.check_calm(client)
-
-    def test_answers_to_requests_that_were_admitted_together(self) -> None:
-        """Beyond the limit, a large response is replaced by an error, and a small one is still sent."""
+    def test_unread_responses(self) -> None:
+        """New calls are refused while too many responses are unread. A few may have any size, and none is dropped."""
         client = H2Client(HTTP2Limits(unsent_bytes=100_000))
         client.auto_ack = False
         streams = [client.send(LATER, b"") for _ in range(30)]
         client.pump()
-        *large, small = client.service.calls
-        for call in large:
+        calls = client.service.calls[:]
+        for call in calls[:LARGE_RESPONSES]:
             call.reply(bytes(200_000))
-        small.reply(b"small")
+        client.send(LATER, b"")
         client.pump()
-        self.assertLess(client.server.flow.unsent_bytes, (LARGE_RESPONSES + 2) * 200_000)
-        self.assertEqual(client.answers[streams[-2]].status[0], Code.RESOURCE_EXHAUSTED)
-        self.assertIn(streams[-1], client.server.streams)  # it waits for the client's credit
-        self.assertFalse(client.server.closing)
+        self.assertEqual(len(client.service.calls), 31)
+        for call in calls:
+            call.reply(bytes(200_000))
+        self.assertEqual(client.request(PUT, put_bytes()).status[0], Code.RESOURCE_EXHAUSTED)
+        client.auto_ack = True
+        for stream_id in streams:
+            client.h2.acknowledge_received_data(len(client.answers[stream_id].body), stream_id)
+        client.pump()
+        self.assertEqual({client.answers[each].status for each in streams}, {(0, "")})
+        self.assertEqual(client.request(PUT, put_bytes()).status, (0, ""))
 
     def test_unread_acks(self) -> None:
         """A client that does not read may not cause unlimited output outside of flow control."""
@@ -219,21 +212,22 @@ class LimitTests(SynchronousTestCase):
             client.server.receive(frames.ping(bytes(8)), client.now_s)
         self.assertTrue(client.server.closing)
 
-    def test_incomplete_requests(self) -> None:
-        """Incomplete requests and data for paused calls are limited across all streams."""
+    def check_fourth_is_refused(self, body: bytes) -> None:
         client = H2Client(HTTP2Limits(held_bytes=50_000))
         for _ in range(4):
-            client.send_body(client.open(PUT), framed(bytes(20_000))[:15_000])
+            client.send_body(stream_id := client.open(PUT), body)
             client.pump()
-        self.check_calm(client)
+        self.assertEqual(client.answers[stream_id].status[1], TooManyRequestsError.text)
+        self.assertEqual((len(client.server.streams), client.server.closing), (3, False))
+        self.assertApproximates(client.server.held_bytes, 45_000, 100)
+
+    def test_incomplete_requests(self) -> None:
+        """Incomplete requests and data for paused calls are limited across all streams."""
+        self.check_fourth_is_refused(framed(bytes(20_000))[:15_000])
 
     def test_complete_messages_of_incomplete_requests(self) -> None:
         """A message counts until its request has ended."""
-        client = H2Client(HTTP2Limits(held_bytes=50_000))
-        for _ in range(4):
-            client.send_body(client.open(PUT), framed(bytes(15_000)))
-            client.pump()
-        self.check_calm(client)
+        self.check_fourth_is_refused(framed(bytes(15_000)))
 
     def test_consumed_requests(self) -> None:
         """Consumed requests do not count towards the limit."""

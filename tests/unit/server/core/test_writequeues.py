@@ -2,13 +2,16 @@
 
 from tests.support.members.membercase import MemberCase
 from tests.support.members.station import RecordedResult
+from tests.support.protocols.calls import RecordedCall
 from twistedkv.config.memory import MemoryLimit
 from twistedkv.errors import RequestTimeoutError, StoppedError, TooManyRequestsError
 from twistedkv.pb.etcdserver_pb2 import Request
+from twistedkv.pb.methods import PUT
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import PutRequest
+from twistedkv.protocols.rpc import ServerMethod
 from twistedkv.scheduling.fairness import SHARED_FOR_S
-from twistedkv.server.core import writequeues
+from twistedkv.server.core import proposals, writequeues
 from twistedkv.server.persistence import database, writebehind
 
 LARGE = 500_000
@@ -153,3 +156,49 @@ class WriteQueuesTests(MemberCase):
         self.stop(self.member)
         self.assertEqual({type(each.error) for each in noisy}, {StoppedError})
         self.assertEqual(self.clock.getDelayedCalls(), [])
+
+    def test_writes_beyond_the_log_limit_wait(self):
+        """The burst takes several times the timeout, but the member makes progress."""
+        self.patch(proposals, "MAX_WAITING_BYTES", 3 * LARGE)
+        self.proposer.write_queues._limit_bytes = LARGE
+        disk = self.station.slow_disk()
+        writes = [self.put("alone", LARGE) for _ in range(30)]
+        while not writes[-1].done:
+            self.clock.pump([0.1] * 10)
+            if disk.queue:
+                disk.step()
+        self.assertGreater(self.clock.seconds(), 3 * self.proposer.write_queues.timeout_s)
+        self.assertEqual([each.error for each in writes], [None] * 30)
+        self.assert_in_order(writes)
+
+    def test_without_progress_all_time_out_together(self):
+        self.proposer.write_queues._limit_bytes = LARGE
+        self.station.slow_disk()
+        writes = []
+        for _ in range(30):
+            writes.append(self.put("alone", LARGE))
+            self.clock.advance(0.01)
+        self.clock.pump([0.01] * 720)
+        self.assertEqual({type(each.error) for each in writes}, {RequestTimeoutError})
+
+    def test_a_cancelled_write_is_dropped(self):
+        self.proposer.write_queues._limit_bytes = LARGE
+        first = self.put("alone", LARGE)
+        call = RecordedCall(ServerMethod(PUT, self.fail), b"")
+        self.proposer.propose(
+            InternalRaftRequest(put=PutRequest(key=b"k", value=bytes(LARGE))).SerializeToString(), call
+        )
+        call.interrupt(StoppedError())
+        last = self.put("alone", LARGE)
+        self.settle()
+        self.assertEqual(last.revision, first.revision + 1)
+
+    def test_a_member_that_is_far_behind(self):
+        """Writes wait for it. If it is stuck, they are refused, so that clients can use another member."""
+        self.patch(proposals, "_MAX_UNAPPLIED", -1)
+        write = self.put("alone")
+        self.settle()
+        self.assertFalse(write.done)
+        self.clock.pump([writequeues.STALLED_S, 0.1])
+        self.assertIsInstance(write.error, TooManyRequestsError)
+        self.assertIsInstance(self.put("alone").error, TooManyRequestsError)

@@ -26,6 +26,7 @@ from twistedkv.api.rest.problems import ProblemError, ProblemKind
 from twistedkv.api.rest.requests import RestRequest
 from twistedkv.errors import QuotaExceededError, StoppedError
 from twistedkv.protocols.http import CompleteResponse
+from twistedkv.protocols.limitlog import REFUSED
 from twistedkv.protocols.status import LogFailure
 from twistedkv.quotas.accounts import WatchCount
 from twistedkv.scheduling.fairness import Client, FairQueue
@@ -247,6 +248,7 @@ class LongPolls:
         if poll.auth_changes != self._auth_changes or poll.resource.current_tag(request) != representation.tag:
             return False
         if self.waiting_bytes + _size_of(poll) > MAX_POLL_BYTES:
+            poll.exchange.peer.report("long_polls", REFUSED, "this member has too many long polls")
             raise ProblemError(
                 ProblemKind.TOO_MANY_REQUESTS, "This member has too many long polls. Ask another member."
             )
