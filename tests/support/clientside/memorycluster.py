@@ -70,6 +70,12 @@ class MemoryCluster:
         self.member.enable_auth()
         self.methods = dict(self.member.table.by_path)
 
+    def send(self, port: int, data: bytes) -> None:
+        """Let the clients of a server receive bytes that the server has not written."""
+        for connected, wire in self._wires:
+            if connected == port:
+                wire.client.protocol.dataReceived(data)
+
     def disconnect(self, port: int) -> None:
         """Cut all connections to a server, which accepts new ones."""
         for connected, wire in self._wires:

@@ -87,6 +87,11 @@ class GrpcClient(protocol.Protocol):
         return self._grpc.has_settings
 
     @property
+    def goaway_suffix(self) -> str:
+        """For error messages: the reason of a GOAWAY that had an error code."""
+        return self._grpc.goaway_suffix
+
+    @property
     def is_silent(self) -> bool:
         """Whether the server has sent nothing for a while. That only means something if a call has got no answer."""
         return bool(self._reactor.seconds() - self._last_data_s >= _SILENT_S)

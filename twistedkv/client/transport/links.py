@@ -204,7 +204,8 @@ class ServerLink:
         if client.lost_reason is not None:
             raise ConnectError.of(self.endpoint, client.lost_reason, channel.setting_names)
         client.abort()
-        raise ConnectError(self.endpoint, "the server is shutting down" if client.has_answered else NO_RESPONSE)
+        problem = f"the server is shutting down{client.goaway_suffix}" if client.has_answered else NO_RESPONSE
+        raise ConnectError(self.endpoint, problem)
 
     async def _checked(self, client: GrpcClient) -> GrpcClient:
         """Refuse a learned endpoint that now belongs to another cluster. Such a server is not sent a password."""

@@ -338,7 +338,7 @@ class GrpcClientConnection(ClientConnection[HeaderBlock]):
         self.closing = True
         for stream in list(self.streams.values()):
             if isinstance(stream, _ClientStream):
-                stream.ended(int(Code.UNAVAILABLE), "transport is closing")
+                stream.ended(int(Code.UNAVAILABLE), f"transport is closing{self.goaway_suffix}")
         super().lost()
         self._open_waiting()
 

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from math import inf
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.connection import HTTP2Connection
 from twistedkv.protocols.http2.frames import MAX_STREAM_ID, ErrorCode, StreamError
 from twistedkv.protocols.http2.limits import ControlFrames, HTTP2Limits
 from twistedkv.protocols.http2.streams import HTTP2Stream
+
+_SHOWN_DEBUG_BYTES: Final = 256
 
 H = TypeVar("H")  # The type of parsed headers, which the subclass defines.
 
@@ -25,6 +27,7 @@ class ClientConnection(HTTP2Connection[H]):
         self._next_id = 1
         # The last stream ID in the server's GOAWAY. After a GOAWAY, no new streams are opened.
         self._last_served_id = MAX_STREAM_ID
+        self.goaway_suffix = ""  # For error messages: the reason of a GOAWAY that had an error code.
 
     @property
     def has_settings(self) -> bool:
@@ -63,6 +66,10 @@ class ClientConnection(HTTP2Connection[H]):
     def _on_goaway(self, last_id: int, code: int, debug: bytes) -> None:
         """Abort the streams above ``last_id``, which the server did not process (RFC 9113 §6.8)."""
         self._last_served_id = min(last_id, MAX_STREAM_ID - 1)
+        if code != ErrorCode.NO_ERROR:  # The wording is grpc-go's, and repr() escapes control characters.
+            text = debug[:_SHOWN_DEBUG_BYTES].decode(errors="replace")
+            name = next((known.name for known in ErrorCode if known == code), code)
+            self.goaway_suffix = f", received prior goaway: code: {name}" + (f", debug data: {text!r}" if text else "")
         for stream_id in [stream_id for stream_id in self.streams if stream_id > last_id]:
             stream = self.streams[stream_id]
             self._forget(stream)

@@ -10,9 +10,10 @@ from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client.client import Client
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.endpoints import ConnectError
-from twistedkv.errors import KVError, NotServingError
+from twistedkv.errors import Code, KVError, NotServingError, RPCError
 from twistedkv.pb.methods import AUTHENTICATE, PUT, RANGE
 from twistedkv.pb.rpc_pb2 import AuthenticateResponse, PutRequest, RangeRequest, WatchCreateRequest
+from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.rpc import ServerMethod
 
 HEALTHY = 99
@@ -164,3 +165,29 @@ class DeadServerTests(MemoryClusterCase):
         call = self.put(channel)
         self.run_now(channel.close())
         self.failureResultOf(call, KVError)
+
+
+class GoawayTests(MemoryClusterCase):
+    """The server closes a connection with a GOAWAY that has an error code."""
+
+    def setUp(self):
+        super().setUp()
+        self.goaway = frames.goaway(101, frames.ErrorCode.ENHANCE_YOUR_CALM, b"too_many_pings")
+
+    def assertHasReason(self, call, kind):
+        error = self.failureResultOf(call, kind).value
+        self.assertEqual(error.code, Code.UNAVAILABLE)
+        self.assertRegex(str(error), "ENHANCE_YOUR_CALM.*too_many_pings")
+
+    def test_write_fails_with_the_reason(self):
+        self.cluster.replace(ServerMethod(PUT, lambda call: None))
+        call = self.begin(self.channel().unary(PUT, PutRequest(key=b"k")))
+        self.cluster.send(1, self.goaway)
+        self.cluster.disconnect(1)
+        self.assertHasReason(call, RPCError)
+
+    def test_new_connection_fails_with_the_reason(self):
+        self.cluster.silent.add(1)
+        call = self.begin(self.channel(wait_for_ready=False).unary(PUT, PutRequest(key=b"k")))
+        self.cluster.send(1, frames.settings(()) + self.goaway)
+        self.assertHasReason(call, ConnectError)

@@ -411,6 +411,36 @@ class EndTests(SynchronousTestCase):
         pair.client.receive(frames.goaway(1, ErrorCode.NO_ERROR))
         self.assertEqual([code for code, _, _ in pair.replies], [14])
 
+    def ends_after(self, *goaways: bytes) -> list[Reply]:
+        """The ends of a call (stream 1) and a watch (stream 3) whose connection is lost after these frames."""
+        pair = Pair()
+        pair.client.call(LATER, b"", pair.reply)
+        pair.client.open_stream(WATCH, lambda message: None, lambda code, text: pair.reply(code, text, b""))
+        pair.pump()
+        pair.client.receive(b"".join(goaways))
+        pair.client.lost()
+        return pair.replies
+
+    def test_go_away_with_an_error_adds_its_reason(self) -> None:
+        plain = self.ends_after()[0][1]
+        for code, name in ((ErrorCode.ENHANCE_YOUR_CALM, "ENHANCE_YOUR_CALM"), (4711, "4711")):
+            call, watch = self.ends_after(frames.goaway(3, code, b"too_many_pings"), frames.goaway(3, 0))
+            self.assertEqual((call[0], call), (14, watch))
+            self.assertRegex(call[1], f"^{plain}.*{name}.*too_many_pings")
+
+    def test_go_away_without_an_error_adds_nothing(self) -> None:
+        self.assertEqual(self.ends_after(frames.goaway(3, ErrorCode.NO_ERROR, b"graceful_stop")), self.ends_after())
+
+    def test_go_away_with_an_error_leaves_unprocessed_calls_repeatable(self) -> None:
+        watch, _ = self.ends_after(frames.goaway(1, ErrorCode.ENHANCE_YOUR_CALM, b"too_many_pings"))
+        self.assertEqual(watch, (14, REFUSED, b""))
+
+    def test_debug_data_is_escaped_and_shortened(self) -> None:
+        debug = b"\x1b[2J\n\xff\xc2\x9b" + b"x" * 10_000
+        (_, text, _), _ = self.ends_after(frames.goaway(3, ErrorCode.INTERNAL_ERROR, debug))
+        self.assertTrue(text.isprintable())
+        self.assertLess(len(text), 500)
+
     def test_lost(self) -> None:
         """After a lost connection, current and later calls fail with UNAVAILABLE, exactly once."""
         pair = Pair(limits=HTTP2Limits(concurrent_streams=2))
