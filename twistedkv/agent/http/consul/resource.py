@@ -6,7 +6,7 @@ import re
 from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, partial
 from http import HTTPStatus
 from random import Random
 from typing import Any, Final, TypeVar
@@ -27,7 +27,8 @@ from twistedkv.agent.http.consul.catalog.indexes import ListIndexes
 from twistedkv.agent.http.consul.catalog.lists import ANY_STATE, ListCache, ListFilter, ListKey, ListKind, indented
 from twistedkv.agent.http.consul.catalog.records import EncodedElement, agent, member, node_id
 from twistedkv.agent.http.consul.keys.exposed import ExposedKeys
-from twistedkv.agent.http.consul.keys.routes import KeyRoutes
+from twistedkv.agent.http.consul.keys.routes import KeyRoutes, allows_stale
+from twistedkv.agent.http.consul.pacing import RequestPacer
 from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
 from twistedkv.agent.http.consul.registration.registry import AgentRegistry
 from twistedkv.agent.http.consul.registration.routes import AgentRoutes, is_agent_route
@@ -128,6 +129,8 @@ class ConsulAPI(Resource):
         self._agent = None if registry is None else AgentRoutes(registry, self._datacenter, self._slicer)
         self._keys = None if settings.keys is None else KeyRoutes(settings.keys)
         self._sessions = None if settings.sessions is None else SessionRoutes(settings.sessions)
+        timeout_s = MAX_OUTAGE_S if settings.keys is None else settings.keys.channel.timeout_s
+        self._reads, self._writes = RequestPacer(clock, timeout_s), RequestPacer(clock, timeout_s)
         self._lists = ListCache(catalog, self._datacenter, self._node)
         self._indexes = ListIndexes(catalog, clock, self._lists.version)
         self._next_report_s = 0.0
@@ -230,14 +233,15 @@ class ConsulAPI(Resource):
             request.setHeader(b"Location", b"".join([quote(path).encode(), *parameters]))
             return _without_body(request, HTTPStatus.MOVED_PERMANENTLY)
         if request.method == b"PUT":
-            return orjson.dumps(await self._keys.put(key, query, value))
+            return orjson.dumps(await self._writes.run(partial(self._keys.put, key, query, value), value))
         if request.method == b"DELETE":
-            return orjson.dumps(await self._keys.delete(key, query))
+            return orjson.dumps(await self._writes.run(partial(self._keys.delete, key, query)))
         if request.method not in _READS:
             request.setHeader(b"Allow", b"GET, HEAD, PUT, DELETE")
             raise ConsulRequestError("Use GET, PUT or DELETE for keys", HTTPStatus.METHOD_NOT_ALLOWED)
         must_fail = self._keys.must_fail_in_outage(key, query)
-        reading = self._keys.get(key, query, self._wait_s(query))
+        read = partial(self._keys.get, key, query, self._wait_s(query))
+        reading = read() if allows_stale(query) else self._reads.run(read)  # A blocking query would keep its turn.
         answer = await (self._unless_cut_off(reading) if must_fail else reading)
         self._describe(request, replace(query, max_age_s=None) if must_fail else query, answer.index)
         if answer.body is None:
@@ -254,7 +258,7 @@ class ConsulAPI(Resource):
         query, body = self._authorized(request)
         self._check_datacenter(query)
         _check_method(request, b"PUT")
-        status, fields = await self._keys.transact(body)
+        status, fields = await self._writes.run(partial(self._keys.transact, body), body)
         request.setResponseCode(status)
         if "KnownLeader" in fields:
             request.setHeader(b"X-Consul-KnownLeader", b"true")
@@ -268,7 +272,8 @@ class ConsulAPI(Resource):
         self._check_datacenter(query)
         if route in SESSION_WRITES:
             _check_method(request, b"PUT")
-            return _encoded(await self._sessions.write(route, name, body), query)
+            write = partial(self._sessions.write, route, name, body)  # A session must not expire behind a burst.
+            return _encoded(await (write() if route == "renew" else self._writes.run(write, body)), query)
         if route not in SESSION_READS:
             raise ConsulRequestError(_ONLY_THESE, HTTPStatus.NOT_IMPLEMENTED)
         _check_method(request, *_READS)

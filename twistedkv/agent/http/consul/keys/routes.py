@@ -157,12 +157,11 @@ class KeyRoutes:
 
     async def _revision(self, selection: KeyOrPrefix, query: ConsulQuery) -> int:
         """Make the mirrors as new as the query requires, and return a revision that the cluster has reached."""
-        allows_stale = query.index or _is_stale(query)
         revision = 0
         for mirror, part in self._keys.parts(selection):
             await mirror.until_readable()
             revision = max(revision, mirror.revision)
-            if query.has("consistent") or not allows_stale or (query.index > revision and mirror.is_current):
+            if query.has("consistent") or not allows_stale(query) or (query.index > revision and mirror.is_current):
                 revision = await mirror.catch_up(part)
         return revision
 
@@ -193,6 +192,11 @@ def _selection(key: bytes, is_prefix: bool) -> KeyOrPrefix:
 
 def _read_selection(key: bytes, query: ConsulQuery) -> KeyOrPrefix:
     return _selection(key, query.has("recurse") or query.has("keys"))
+
+
+def allows_stale(query: ConsulQuery) -> bool:
+    """Whether a read may be answered from memory, unless it has ``consistent``."""
+    return bool(query.index) or _is_stale(query)
 
 
 def _is_stale(query: ConsulQuery) -> bool:
