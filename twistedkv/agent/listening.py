@@ -6,6 +6,7 @@ and systemd allows a program only 1,024 descriptors unless it asks.
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -62,7 +63,9 @@ class LimitedFactory(WrappingFactory):
         if not self._has_reported:
             self._has_reported = True
             advice = "raise the limit of open files, or divide the clients among several servers"
-            say(f"refusing connections for {self._protocol_name}, because {self._limit} are open; {advice}")
+            hosts = Counter(each.getPeer().host for each in self.protocols if each.transport is not None)
+            most = "".join(f", {count} of them from {host}" for host, count in hosts.most_common(1))
+            say(f"refusing connections for {self._protocol_name}, because {self._limit} are open{most}; {advice}")
         return None
 
 

@@ -9,10 +9,8 @@ from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 from twisted.web.http import HTTPChannel
 
-from twistedkv.agent.messages import say
-
 WRITES: Final = (b"PUT", b"DELETE")
-MAX_DRAINING: Final = 1000  # Closed connections need their own limit, because that of the port no longer counts them.
+MAX_DRAINING: Final = 10_000  # Closed connections need their own limit, because the port no longer counts them.
 
 
 class DrainingChannel(HTTPChannel):
@@ -52,7 +50,8 @@ class DrainingChannel(HTTPChannel):
                 elif len(self._draining) <= MAX_DRAINING:
                     await request.notifyFinish()
                 else:
-                    say(f"cancelled a write whose client has left, because {MAX_DRAINING} such writes are pending")
+                    problem = f"its client has left, and {MAX_DRAINING} such writes are pending"
+                    self.factory.consul.report("cancelled", request, problem)
                     break
         finally:
             self._draining.remove(self)

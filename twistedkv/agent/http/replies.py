@@ -54,6 +54,7 @@ async def _send(request: Any, body: bytes, clock: IReactorTime) -> None:
             try:
                 await flow.resumed.add().addTimeout(IDLE_S, clock)
             except defer.TimeoutError:  # twisted.web has no timeout while a request is open.
+                request.site.consul.report("aborted", request, f"the client has read nothing for {IDLE_S} s")
                 request.transport.abortConnection()
                 return
     request.unregisterProducer()

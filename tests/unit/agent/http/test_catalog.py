@@ -13,6 +13,7 @@ from twisted.python.failure import Failure
 from tests.support.discovery.servedcatalog import ServedCatalogCase
 from twistedkv.agent.http import catalog, replies
 from twistedkv.agent.http.catalog import CatalogSite
+from twistedkv.agent.http.consul import resource
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import maintenance_key
@@ -52,11 +53,14 @@ class SlowClientTests(ServedCatalogCase):
 
     def test_pipelined_requests_wait_for_the_client(self) -> None:
         """Pipelined requests are not answered faster than the client reads. A client that reads nothing is dropped."""
+        said: list[str] = []
+        self.patch(resource, "say", said.append)
         transport = self.send("/health", "/v1/catalog/services", "/health")
         self.assertEqual(transport.value().count(b" 200 OK"), 1)
         transport.producer.resumeProducing()
         self.cluster.advance(replies.IDLE_S + 1)
         self.assertEqual((transport.value().count(b" 200 OK"), transport.disconnected), (2, True))
+        self.assertIn(transport.getPeer().host, said[0])
 
 
 class HTTPTests(ServedCatalogCase):

@@ -51,12 +51,12 @@ class ClosedConnectionTests(KeysCase):
 
     def test_pending_writes_are_limited(self):
         self.patch(connections, "MAX_DRAINING", 2)
-        self.patch(connections, "say", self.said.append)
-        for keys in ("abc", "d"):
+        for keys in ("abcef", "d"):
             for key in keys:
                 self.send_and_close(request(f"kv/c/{key}?flags=1"))
             self.cluster.advance(0.1)
         self.assertEqual((list(self.values("c/?recurse")), len(self.said)), (["c/a", "c/b", "c/d"], 1))
+        self.assertIn(StringTransport().getPeer().host, self.said[0])
 
     def test_writes_do_not_queue_up_in_an_outage(self):
         self.cluster.stop(1)

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.discovery.keysagent import KeysCase
 from twistedkv.agent.http.consul import pacing
-from twistedkv.errors import Code, RPCError
+from twistedkv.errors import Code, RateLimitedError, RPCError
 from twistedkv.pb.methods import TXN
 
 _HALF = bytes(pacing.MAX_RUNNING_BYTES // 2)
@@ -81,3 +81,12 @@ class BurstTests(KeysCase):
         self.assertEqual(self.answered(*others, blocked, writes[0]), [True, True, False, False])
         self.cluster.advance(11)
         self.assertEqual([self.received(each).json for each in writes], [True] * 10)
+
+    def test_read_over_a_quota_is_logged_with_its_client(self):
+        async def refuse(method, request):
+            raise RateLimitedError("reads", 1)
+
+        self.patch(self.keys.channel, "unary", refuse)
+        self.assertEqual([self.ask("c/a").status for _ in range(3)], [429] * 3)
+        (line,) = self.said
+        self.assertIn(self.sent[-1].getPeer().host, line)

@@ -156,18 +156,18 @@ class ConsulAPI(Resource):
             return self._error(request, ConsulRequestError(f"{problem}: {error}", status))
 
     def _error(self, request: Request, error: ConsulRequestError) -> bytes:
-        if request.method in _WRITES or error.status == HTTPStatus.FORBIDDEN:
-            self._report("rejected", request, error)
+        if request.method in _WRITES or error.status in (HTTPStatus.FORBIDDEN, HTTPStatus.TOO_MANY_REQUESTS):
+            self.report("rejected", request, error)
         request.setResponseCode(error.status)
         request.setHeader(b"Content-Type", b"text/plain; charset=utf-8")
         return f"{error}\n".encode()
 
-    def _report(self, action: str, request: Request, error: ConsulRequestError) -> None:
+    def report(self, action: str, request: Any, error: object) -> None:
         """Log an error, because Spring Cloud Consul 5 does not. The query is left out, as it may be a token."""
         if self._clock.seconds() >= self._next_report_s:
             self._next_report_s = self._clock.seconds() + _REPORT_INTERVAL_S
-            path = request.path.decode(errors="replace")
-            say(f"{action} {request.method.decode()} {path[:_LOGGED_LENGTH]}: {str(error)[:_LOGGED_LENGTH]}")
+            path, host = request.path.decode(errors="replace")[:_LOGGED_LENGTH], request.getClientAddress().host
+            say(f"{action} {request.method.decode()} {path} from {host}: {str(error)[:_LOGGED_LENGTH]}")
 
     async def _body(self, request: Request) -> bytes:
         segments: list[bytes] = (request.postpath or [])[1:]
@@ -207,7 +207,7 @@ class ConsulAPI(Resource):
             if expression := parse_filter(query.text("filter"), Subject.MEMBER):
                 members = await self._slicer.run(expression.select(members))
         except ConsulRequestError as error:  # Release 1.2 accepted any filter here.
-            self._report("ignored the filter of", request, error)
+            self.report("ignored the filter of", request, error)
         return [orjson.Fragment(each.encoded) for each in members]
 
     async def _agent_route(self, request: Request, path: Sequence[str]) -> bytes:
