@@ -13,6 +13,7 @@ from twistedkv.config.memory import UNLIMITED, MemoryLimit
 MAX_REQUEST_MEMORY_BYTES: Final = 512 << 20
 # If the unread responses of stalled clients exceed this, the largest connections are closed.
 MAX_STALLED_BYTES: Final = 512 << 20
+SHARED_RESPONSE_BYTES: Final = 64 << 20  # The busy HTTP/2 connections share this room for responses equally.
 UNCOUNTED_BYTES: Final = 128 << 10  # A connection that needs at most this much is neither counted nor closed.
 CHECK_INTERVAL_S: Final = 1.0
 STALLED_CHECKS: Final = 2  # A client counts as stalled after this many checks in a row without progress.
@@ -88,6 +89,22 @@ class RequestMemory:
             if self.size_bytes >= before_bytes:
                 self.forget(largest)
                 largest.close_at_limit("open_requests", "the requests of all clients need too much memory")
+
+
+class ResponseRoom:
+    """Divides the room for responses that can wait to be built among the connections that use it."""
+
+    def __init__(self, memory: MemoryLimit = UNLIMITED) -> None:
+        self._size_bytes = memory.scaled(SHARED_RESPONSE_BYTES)
+        self._busy: set[BufferedConnection] = set()
+
+    def share_of(self, connection: BufferedConnection, *, is_busy: bool) -> int:
+        """Record whether a connection uses the room, and return how much it may have until the next call."""
+        if not is_busy:
+            self._busy.discard(connection)
+            return UNCOUNTED_BYTES
+        self._busy.add(connection)
+        return max(self._size_bytes // len(self._busy), UNCOUNTED_BYTES)
 
 
 class _Backlog(NamedTuple):

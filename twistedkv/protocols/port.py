@@ -37,7 +37,7 @@ from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2.frames import PREFACE, ErrorCode
 from twistedkv.protocols.httpserver import HTTP1Connection
 from twistedkv.protocols.limitlog import CLOSED_CONNECTION, LimitLog
-from twistedkv.protocols.memory import UNCOUNTED_BYTES, RequestMemory, StalledOutput
+from twistedkv.protocols.memory import UNCOUNTED_BYTES, RequestMemory, ResponseRoom, StalledOutput
 from twistedkv.protocols.porttimers import PortTimers
 from twistedkv.protocols.requestturns import RequestTurns
 from twistedkv.protocols.rpc import CallPeer
@@ -150,6 +150,7 @@ class AcceptedConnection(Protocol):
         self._cancel_timeout()
         self._port.request_memory.forget(self)
         self._port.request_turns.forget(self)
+        self._port.response_room.share_of(self, is_busy=False)
         if self._grpc is not None:
             self._timers.remove(self)
             with self._write_batch:  # Cancelling calls may cause output on other connections.
@@ -288,6 +289,7 @@ class AcceptedConnection(Protocol):
     def _open_grpc(self, opening: bytes) -> None:
         assert self._port.grpc_factory is not None
         grpc = self._grpc = self._port.grpc_factory(self._peer())
+        self._limit_responses(grpc)
         self._timers.add(self)
         self.transport.registerProducer(self, True)
         grpc.start(on_output=partial(self._write_batch.mark, self))
@@ -340,17 +342,26 @@ class AcceptedConnection(Protocol):
         if self._was_blocked and not self._blocked:
             self._was_blocked = False
             grpc.resume_output()
+        was_sharing = grpc.is_sharing
+        if was_sharing:
+            self._limit_responses(grpc)
         output = grpc.take_output()
         if output:
             self.transport.write(output)
         if grpc.is_sharing:
             self._timers.watch_deadline(grpc.check_s)
+        elif was_sharing:
+            self._limit_responses(grpc)
         if grpc.closing:
             error, grpc.error = grpc.error, None
             if error is not None and error[0] is ErrorCode.ENHANCE_YOUR_CALM:
                 self._call_peer.report("http2", CLOSED_CONNECTION, error[1])
             self.transport.unregisterProducer()
             self.transport.lose_gently()  # The peer must be able to read the GOAWAY, which has the reason.
+
+    def _limit_responses(self, grpc: GrpcServerConnection) -> None:
+        share_bytes = self._port.response_room.share_of(self, is_busy=grpc.is_sharing and not grpc.closing)
+        grpc.responses.limit_bytes = min(share_bytes, grpc.limits.response_bytes)
 
     def abort(self) -> None:
         self.transport.abortConnection()
@@ -459,6 +470,7 @@ class HTTPPort:
         self._http1_refusal = http1_refusal
         self.timers = PortTimers(reactor, write_batch)
         self.request_memory = RequestMemory(memory)
+        self.response_room = ResponseRoom(memory)
         self.request_turns = RequestTurns(reactor, memory)
         self._state = PortState.LISTENING
         self.handshakes = (

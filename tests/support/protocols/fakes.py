@@ -15,6 +15,8 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from twistedkv.protocols.http2.limits import HTTP2Limits
+from twistedkv.protocols.http2.shares import Shares
 from twistedkv.protocols.rpc import CallPeer
 from twistedkv.scheduling.turns import Slicer
 
@@ -199,6 +201,7 @@ class FakeGrpc:
         self.peer = peer
         self.closing = self.is_sharing = False
         self.error = None
+        self.limits, self.responses = HTTP2Limits(), Shares(0)
         self.held = False
         self.owes_ack = False
         self.idle = True

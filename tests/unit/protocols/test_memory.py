@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from itertools import count
 
 from twisted.internet.testing import MemoryReactorClock
@@ -175,6 +176,23 @@ class MemoryTests(PortCase):
             writer.respond(CompleteResponse(200, NO_FIELDS, bytes(LIMIT_BYTES)))
         self.wait(2 * STALLED_CHECKS)
         self.assertEqual((self.closed(), self.port.limits.counts), ([True], {"unread_responses": 1}))
+
+    def test_connections_share_the_room_for_responses(self) -> None:
+        """One that is alone has all of it."""
+        self.patch(memory, "SHARED_RESPONSE_BYTES", LIMIT_BYTES)
+        self.setUp()
+        built_bytes = []
+        for _ in range(4):
+            self.site.writers.clear()
+            wire = self.connect(H2_OPENING)
+            wire.server.room = LIMIT_BYTES
+            wire.client.write(b"".join(h2_head("/later", 2 * number + 1) for number in range(60)))
+            wire.pump()
+            built_bytes.append([])
+            for writer in self.site.writers:
+                writer.when_room(50_000, partial(built_bytes[-1].append, 50_000))
+            self.wait(1)
+        self.assertEqual(list(map(sum, built_bytes)), [1_000_000, 500_000, 350_000, 250_000])
 
     def test_clients_that_read_slowly_stay_connected(self) -> None:
         """The connections of clients that read slowly are not closed."""

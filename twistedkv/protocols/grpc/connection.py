@@ -60,6 +60,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
     Attributes:
         held_bytes: the buffered data of incomplete requests and paused calls.
         requests: the requests above ``SMALL_BYTES`` that are complete, or have got credit. The port lowers the limit.
+        responses: the room that is reserved for responses. The port lowers this limit, too.
         is_sharing: whether :meth:`admit` has to be called before the output is taken.
         check_s: when :meth:`check_progress` has to be called.
     """
@@ -78,7 +79,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
         self.observer = observer
         self.held_bytes = 0
         self.requests = Shares(limits.request_bytes)
-        self._responses = Shares(limits.response_bytes)
+        self.responses = Shares(limits.response_bytes)
         self._unread = Shares(limits.unsent_bytes)  # All complete responses above SMALL_BYTES that are not sent yet.
         self.is_sharing = False
         self.check_s = inf
@@ -93,7 +94,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
     @property
     def served_bytes(self) -> int:
         """The size of the requests that wait for the member, and not for the client."""
-        shares, unbuilt = self.requests.sizes.items(), self._responses.waiting
+        shares, unbuilt = self.requests.sizes.items(), self.responses.waiting
         return sum(size for each, size in shares if each.remote_closed and not (each.local_closed or each in unbuilt))
 
     @property
@@ -139,7 +140,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
         for stream in reversed(list(self.streams.values())):
             if self.request_bytes <= until_bytes:
                 break
-            if isinstance(stream, ServerStream) and (not stream.remote_closed or stream in self._responses.waiting):
+            if isinstance(stream, ServerStream) and (not stream.remote_closed or stream in self.responses.waiting):
                 stream.refuse(caused_by("open_requests", TooManyRequestsError()))
 
     def _grant(self, stream: ServerStream, increment: int) -> None:
@@ -168,7 +169,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
     def when_room(self, stream: ServerStream, size_bytes: int, build: Callable[[], None]) -> None:
         """See :meth:`twistedkv.protocols.rpc.Call.when_room`."""
         self._share(stream)
-        self._responses.ask(stream, min(size_bytes, self._responses.limit_bytes // LARGE_RESPONSES), build)
+        self.responses.ask(stream, min(size_bytes, self.limits.response_bytes // LARGE_RESPONSES), build)
         self.signal()
 
     def end(self, stream: HTTP2Stream, tail: bytes) -> None:
@@ -181,15 +182,15 @@ class CallConnection(ServerConnection[GrpcRequest]):
 
     def release(self, stream: HTTP2Stream) -> None:
         """End the shares of a stream, and its waits."""
-        if stream in self.requests.sizes or stream in self._responses.sizes:
+        if stream in self.requests.sizes or stream in self.responses.sizes:
             self.note_progress()
         self.requests.release(stream)
-        self._responses.release(stream)
+        self.responses.release(stream)
         self._unread.release(stream)
 
     def admit(self) -> None:
         """Let waiting calls continue, as far as there is room."""
-        requests, responses = self.requests, self._responses
+        requests, responses = self.requests, self.responses
         self._unread.admit()
         requests.admit()
         responses.admit()
@@ -207,7 +208,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
 
     def after_output(self) -> None:
         """Ask for another turn if sending has made room."""
-        requests, responses = self.requests, self._responses
+        requests, responses = self.requests, self.responses
         if requests.can_admit or responses.can_admit:
             self.signal()
         elif not (requests.sizes or responses.sizes or self._unread.sizes):
@@ -220,13 +221,13 @@ class CallConnection(ServerConnection[GrpcRequest]):
 
     def check_progress(self, now_s: float) -> None:
         """Take the turn from requests that keep others waiting, because they do not complete or do not end."""
-        is_waiting = bool(self.requests.waiting or self._responses.waiting)
+        is_waiting = bool(self.requests.waiting or self.responses.waiting)
         self.check_s = now_s + CHECK_S if is_waiting else inf
         self._idle_checks = self._idle_checks + 1 if is_waiting else 0
         if self._idle_checks >= STALLED_CHECKS:
             for stream in list(self.requests.sizes):
                 is_lasting = self._idle_checks >= LASTING_CHECKS and not stream.local_closed
-                if not stream.remote_closed or (is_lasting and stream not in self._responses.waiting):
+                if not stream.remote_closed or (is_lasting and stream not in self.responses.waiting):
                     self.requests.release(stream)
             self.signal()
 
@@ -235,9 +236,9 @@ class CallConnection(ServerConnection[GrpcRequest]):
 
         Without a quorum, each turn would otherwise take a whole timeout.
         """
-        if self._idle_checks >= STALLED_CHECKS and (stream in self.requests.sizes or stream in self._responses.sizes):
+        if self._idle_checks >= STALLED_CHECKS and (stream in self.requests.sizes or stream in self.responses.sizes):
             self.note_progress()
-            for waiting in (*self.requests.waiting, *self._responses.waiting):
+            for waiting in (*self.requests.waiting, *self.responses.waiting):
                 if isinstance(waiting, ServerStream):
                     waiting.refuse(RPCError(Code.UNAVAILABLE, text))
 
