@@ -155,6 +155,9 @@ class RecordingWriter:
         self.unsent_bytes = 0
         self.on_writable: Callable[[], None] | None = None
 
+    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+        build()
+
     def respond(self, answer: CompleteResponse) -> None:
         self.answers.append(answer)
 

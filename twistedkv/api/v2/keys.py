@@ -40,6 +40,7 @@ from twistedkv.protocols.http import (
     sized,
     sized_parts,
 )
+from twistedkv.protocols.http2.limits import SMALL_BYTES
 from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.status import for_client
 from twistedkv.raft.node import RaftNode
@@ -190,9 +191,20 @@ class KeysEndpoint:
         return cancel if checking.called else disconnected
 
     def _read(
-        self, key_request: KeyRequest, grant: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
+        self,
+        key_request: KeyRequest,
+        grant: AccessGrant,
+        respond: Respond,
+        peer: CallPeer,
+        writer: ResponseWriter,
+        has_room: bool = False,
     ) -> Callable[[], None] | None:
         store = self.store
+        node = None if has_room else store.node(key_request.path)  # Unlike find(), this does not count as a read.
+        if node is not None and (size_bytes := len(node.value or "")) > SMALL_BYTES:
+            read = partial(self._read_later, key_request, grant, respond, peer, writer, has_room=True)
+            writer.when_room(size_bytes, read)
+            return None
         try:
             node = store.find(key_request.path, key_request.recursive)
             if not node.children:
@@ -211,11 +223,17 @@ class KeysEndpoint:
         return None
 
     def _read_later(
-        self, key_request: KeyRequest, grant: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
+        self,
+        key_request: KeyRequest,
+        grant: AccessGrant,
+        respond: Respond,
+        peer: CallPeer,
+        writer: ResponseWriter,
+        has_room: bool = False,
     ) -> None:
         if self.access.is_still_valid(grant):
             # A listing runs to its end, even if the client leaves.
-            self._read(key_request, grant, respond, peer, writer)
+            self._read(key_request, grant, respond, peer, writer, has_room)
         else:
             self.fail(respond, _unauthorized())
 

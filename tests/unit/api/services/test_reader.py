@@ -358,6 +358,18 @@ class TransportTests(ReaderCase):
                 self.member.turn()
             self.assertEqual([value in client.answers[each].body for each in streams], 50 * [True])
 
+    def test_json_waits_for_room(self) -> None:
+        self.put(b"v", bytes(2_000))
+        gateway = JSONGateway(
+            self.table, self.member.clock, 1 << 20, self.fail, Counts(), self.member.member.host.slicer
+        )
+        writer, waiting = RecordingWriter(), []
+        self.patch(writer, "when_room", lambda _, build: waiting.append(build))
+        gateway.find("POST", "/v3/kv/range", ()).serve(b'{"key":"dg=="}', CallPeer("192.0.2.7", 1, None, True), writer)
+        self.assertEqual(writer.answers, [])
+        waiting.pop()()
+        self.assertEqual([answer.status for answer in writer.answers], [200])
+
     def test_a_tiny_read_does_not_wait_for_small_ones(self) -> None:
         self.patch(readmemory, "CONNECTION_BYTES", 200_000)
         self.put(b"v", bytes(40_000))

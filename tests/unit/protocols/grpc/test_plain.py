@@ -203,6 +203,17 @@ class PlainTests(SynchronousTestCase):
         client.pump()
         self.assertEqual(room, [True])
 
+    def test_responses_wait_for_room(self) -> None:
+        value = b"v" * 5_000
+        client = Client()
+        client.server.responses.limit_bytes = 15_000
+        client.ask("PUT", "/v2/keys/k", b"value=" + value, ("content-type", FORM_TYPE))
+        streams = [client.ask("GET", "/v2/keys/k") for _ in range(30)]
+        self.assertLess(client.server.flow.unsent_bytes, 30_000)
+        client.h2.increment_flow_control_window(1 << 20)
+        client.pump()
+        self.assertEqual([value in client.answer(each)[2] for each in streams], 30 * [True])
+
     def test_expectations_are_met(self) -> None:
         """``Expect: 100-continue`` is answered, so that the client sends the body."""
         client = Client()
