@@ -342,22 +342,23 @@ class AcceptedConnection(Protocol):
         if self._was_blocked and not self._blocked:
             self._was_blocked = False
             grpc.resume_output()
-        was_sharing = grpc.is_sharing
-        if was_sharing:
-            self._limit_responses(grpc)
-        output = grpc.take_output()
+        output = self._take_admitted(grpc) if grpc.is_sharing else grpc.take_output()
         if output:
             self.transport.write(output)
-        if grpc.is_sharing:
-            self._timers.watch_deadline(grpc.check_s)
-        elif was_sharing:
-            self._limit_responses(grpc)
         if grpc.closing:
             error, grpc.error = grpc.error, None
             if error is not None and error[0] is ErrorCode.ENHANCE_YOUR_CALM:
                 self._call_peer.report("http2", CLOSED_CONNECTION, error[1])
             self.transport.unregisterProducer()
             self.transport.lose_gently()  # The peer must be able to read the GOAWAY, which has the reason.
+
+    def _take_admitted(self, grpc: GrpcServerConnection) -> bytes:
+        """Take the output of a connection whose calls may be waiting for their turn."""
+        self._limit_responses(grpc)
+        output = grpc.take_output()
+        self._limit_responses(grpc)
+        self._timers.watch_deadline(grpc.check_s)
+        return output
 
     def _limit_responses(self, grpc: GrpcServerConnection) -> None:
         share_bytes = self._port.response_room.share_of(self, is_busy=grpc.is_sharing and not grpc.closing)
@@ -386,7 +387,7 @@ class AcceptedConnection(Protocol):
         if self._is_paused:
             self._grpc.note_progress()  # The client cannot make any.
         self._grpc.expire(now_s)
-        return self._grpc.next_deadline_s
+        return min(self._grpc.next_deadline_s, self._grpc.check_s)
 
     def send_owed_ack(self) -> None:
         """Answer a ping that no output has followed."""

@@ -109,17 +109,14 @@ class KVService:
         request = InternalRaftRequest.FromString(body).put
         if self.quota.admits(put_cost(request), call):
             check_put(request)
-            if request.prev_kv:
-                self._when_room(call, request, partial(self._propose_put, call, body, request))
+            # A workload's put is checked now, because authentication may be disabled by the time it is applied.
+            if self.prefixes.has_quotas or call.peer.workload:
+                self._when_room(call, request, partial(self._checked_put, call, body, request))
+            elif request.prev_kv:
+                body += header_of(call.caller)
+                self._when_room(call, request, partial(self.proposer.propose, body, call, decoded=request))
             else:
-                self._propose_put(call, body, request)
-
-    def _propose_put(self, call: Call, body: bytes, request: PutRequest) -> None:
-        # A workload's put is checked now, because authentication may be disabled by the time it is applied.
-        if self.prefixes.has_quotas or call.peer.workload:
-            self._checked_put(call, body, request)
-        else:
-            self.proposer.propose(body + header_of(call.caller), call, decoded=request)
+                self.proposer.propose(body + header_of(call.caller), call, decoded=request)
 
     def _checked_put(self, call: Call, body: bytes, request: PutRequest) -> None:
         propose = partial(self.proposer.propose, body + header_of(call.caller), decoded=request)

@@ -126,8 +126,8 @@ class GrpcServerConnection(CallConnection):
 
     @property
     def next_deadline_s(self) -> float:
-        """The earliest time at which :meth:`expire` may have something to do; ``inf`` if it has nothing."""
-        return -inf if self._draining else min(self._soonest_s, self.check_s)
+        """The earliest time at which :meth:`expire` may have something to do, apart from ``check_s``; or ``inf``."""
+        return -inf if self._draining else self._soonest_s
 
     def expire(self, now_s: float) -> None:
         """End calls whose deadline has passed."""

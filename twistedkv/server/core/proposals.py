@@ -397,9 +397,12 @@ class Proposer:
         """Propose a request, in its client's turn; see :meth:`ProposalQueue.add`."""
         if len(body) > _LARGE_BYTES and self.proposals.memory.is_limited:
             decoded = None  # Under a memory limit, decoding it again is better than keeping more copies of its values.
-        if self._must_queue(waiter):
-            self.write_queues.add(waiter, len(body), partial(self.propose, body, leading=leading, decoded=decoded))
-        elif self._takes_more(waiter):
+        # The first parts of both conditions save several calls for most requests.
+        queues, is_behind = self.write_queues, self.raft_log.committed - self.applier.applied_index > _MAX_UNAPPLIED
+        is_busy = is_behind or queues.held_bytes or queues.waiters.size_bytes > _FEW_WRITES_BYTES
+        if (is_busy or queues.contention.was_shared) and queues.takes(waiter):
+            queues.add(waiter, len(body), partial(self.propose, body, leading=leading, decoded=decoded))
+        elif not (is_behind or self.lifecycle.stopped or self.writer.failure) or self._takes_more(waiter):
             self.proposals.add(body, waiter, leading=leading, decoded=decoded)
             self.lifecycle.wake()
 
@@ -430,7 +433,7 @@ class Proposer:
         self, fields: bytes, waiter: Waiter[Any], *, leading: bool = False, decoded: ValueSet | None = None
     ) -> None:
         """Propose a request of the v2 API; see :meth:`ProposalQueue.add_v2`."""
-        if self._must_queue(waiter):
+        if self.write_queues.takes(waiter):
             self.write_queues.add(
                 waiter, len(fields), partial(self.propose_v2, fields, leading=leading, decoded=decoded)
             )
@@ -451,23 +454,11 @@ class Proposer:
         self.lifecycle.wake()
         return done
 
-    def _must_queue(self, waiter: Waiter[Any]) -> bool:
-        # The conditions in the parentheses save several calls for most requests.
-        queues = self.write_queues
-        return (
-            queues.contention.was_shared
-            or queues.held_bytes > 0
-            or queues.waiters.size_bytes > _FEW_WRITES_BYTES
-            or self.raft_log.committed - self.applier.applied_index > _MAX_UNAPPLIED
-        ) and queues.takes(waiter)
-
     def _takes_more(self, waiter: Waiter[Any]) -> bool:
         """Whether another request is accepted now. If not, ``waiter`` gets the error."""
-        # The first parts of the conditions save a call for every request.
-        raft_log, applied = self.raft_log, self.applier.applied_index
         if self.lifecycle.stopped:
             waiter.fail(StoppedError())
-        elif raft_log.committed - applied > _MAX_UNAPPLIED and is_far_behind(raft_log, self.applier):
+        elif is_far_behind(self.raft_log, self.applier):
             waiter.fail(caused_by("unapplied_entries", TooManyRequestsError()))
         elif self.writer.failure and self.writer.full:
             waiter.fail(NoSpaceError())
