@@ -10,12 +10,13 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from twistedkv.errors import Code, KVError, RPCError
-from twistedkv.protocols.grpc.connection import CallConnection, ServerStream
+from twistedkv.protocols.grpc.connection import CallConnection
 from twistedkv.protocols.grpc.framing import PREFIX, PREFIX_BYTES, WHOLE, MessageReader, frame_message, frame_messages
 from twistedkv.protocols.grpc.heads import GrpcRequest, trailers, trailers_only
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import END_HEADERS, END_STREAM, HEAD, WORD, ErrorCode, StreamError
 from twistedkv.protocols.http2.limits import SMALL_BYTES
+from twistedkv.protocols.http2.streams import ServerStream
 from twistedkv.protocols.parts import COPIED_BYTES
 from twistedkv.protocols.rpc import Call, CallPeer, ServerMethod
 from twistedkv.protocols.status import DEADLINE_EXCEEDED_TEXT, status_of
@@ -101,7 +102,7 @@ class GrpcCall(Call, ServerStream):
                 connection.signal()
             if self.reader is not None:
                 self._release()
-            if self.has_share:
+            if connection.is_sharing:
                 connection.release(self)
             if connection.observer is not None:
                 connection.observer.handled(self, 0)
@@ -334,7 +335,7 @@ class GrpcCall(Call, ServerStream):
             message = reader.next()
             if message is None:
                 break
-            if self.has_share:
+            if self.connection.is_sharing:
                 self.connection.release(self)
             if self.connection.observer is not None:
                 self.connection.observer.message_received(self)

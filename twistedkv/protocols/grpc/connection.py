@@ -15,14 +15,14 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from twistedkv.errors import Code, KVError, RPCError, TooManyRequestsError
+from twistedkv.errors import Code, RPCError, TooManyRequestsError
 from twistedkv.protocols.grpc.heads import GrpcRequest
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.keepalive import KeepaliveSettings
 from twistedkv.protocols.http2.limits import CALL_BYTES, SMALL_BYTES, HTTP2Limits
 from twistedkv.protocols.http2.server import ServerConnection
 from twistedkv.protocols.http2.shares import Shares
-from twistedkv.protocols.http2.streams import HTTP2Stream
+from twistedkv.protocols.http2.streams import HTTP2Stream, ServerStream
 from twistedkv.protocols.limitlog import caused_by
 from twistedkv.protocols.rpc import CallObserver
 from twistedkv.protocols.status import LogFailure
@@ -36,20 +36,6 @@ LARGE_RESPONSES: Final = 4  # This many responses of any size fit into a limit, 
 _STREAM_CREDIT_BYTES: Final = 64 << 10  # While throttled, a stream of small messages gets this much at a time.
 
 
-class ServerStream(HTTP2Stream):
-    """A request on the server's side."""
-
-    has_share: bool = False  # Whether the connection must be told when the stream ends.
-
-    def ask_for_data(self) -> None:
-        """Call :meth:`CallConnection.ask_for_data`, if the stream can take more."""
-        raise NotImplementedError
-
-    def refuse(self, error: KVError) -> None:
-        """End a request that has changed nothing."""
-        raise NotImplementedError
-
-
 class CallConnection(ServerConnection[GrpcRequest]):
     """The state that the calls of one connection share.
 
@@ -61,7 +47,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
         held_bytes: the buffered data of incomplete requests and paused calls.
         requests: the requests above ``SMALL_BYTES`` that are complete, or have got credit. The port lowers the limit.
         responses: the room that is reserved for responses. The port lowers this limit, too.
-        is_sharing: whether :meth:`admit` has to be called before the output is taken.
+        is_sharing: whether :meth:`admit` has to be called before output is taken, and :meth:`release` when a call ends.
         check_s: when :meth:`check_progress` has to be called.
     """
 
@@ -121,7 +107,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
         elif size_bytes > SMALL_BYTES:
             if buffered_bytes > SMALL_BYTES:
                 self.note_progress()
-            self._share(stream)
+            self.is_sharing = True
             # Data that arrives during the wait changes both terms by the same amount.
             increment = size_bytes - buffered_bytes + stream.unconsumed_bytes
             self.requests.ask(stream, size_bytes, partial(self._grant, stream, increment))
@@ -130,7 +116,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
 
     def serve(self, stream: ServerStream, size_bytes: int) -> None:
         """Count a complete request until its response is sent."""
-        self._share(stream)
+        self.is_sharing = True
         self.requests.take(stream, size_bytes)
         self._throttle_if_full()
 
@@ -168,13 +154,13 @@ class CallConnection(ServerConnection[GrpcRequest]):
 
     def when_room(self, stream: ServerStream, size_bytes: int, build: Callable[[], None]) -> None:
         """See :meth:`twistedkv.protocols.rpc.Call.when_room`."""
-        self._share(stream)
+        self.is_sharing = True
         self.responses.ask(stream, min(size_bytes, self.limits.response_bytes // LARGE_RESPONSES), build)
         self.signal()
 
     def end(self, stream: HTTP2Stream, tail: bytes) -> None:
-        if stream.queued_bytes > SMALL_BYTES and isinstance(stream, ServerStream):
-            self._share(stream)
+        if stream.queued_bytes > SMALL_BYTES:
+            self.is_sharing = True
             self._unread.take(stream, min(stream.queued_bytes, self._unread.limit_bytes // LARGE_RESPONSES))
         super().end(stream, tail)
 
@@ -241,9 +227,6 @@ class CallConnection(ServerConnection[GrpcRequest]):
             for waiting in (*self.requests.waiting, *self.responses.waiting):
                 if isinstance(waiting, ServerStream):
                     waiting.refuse(RPCError(Code.UNAVAILABLE, text))
-
-    def _share(self, stream: ServerStream) -> None:
-        stream.has_share = self.is_sharing = True
 
     def _local_end(self, stream: HTTP2Stream) -> None:
         super()._local_end(stream)

@@ -7,13 +7,14 @@ from functools import lru_cache
 from typing import Final
 
 from twistedkv.errors import Code, KVError, RequestTimeoutError
-from twistedkv.protocols.grpc.connection import CallConnection, ServerStream
+from twistedkv.protocols.grpc.connection import CallConnection
 from twistedkv.protocols.grpc.heads import PlainRequest
 from twistedkv.protocols.http import UNBUFFERED, CompleteResponse, HeaderFields, error_text, is_refusal
 from twistedkv.protocols.http1.bodies import BODILESS
 from twistedkv.protocols.http2.frames import ErrorCode, StreamError
 from twistedkv.protocols.http2.hpack import encode_block
 from twistedkv.protocols.http2.limits import SMALL_BYTES
+from twistedkv.protocols.http2.streams import ServerStream
 from twistedkv.protocols.rpc import CallPeer
 
 _UNKNOWN_REST_BYTES: Final = 256 << 10  # A body without a length gets credit for this much at a time.

@@ -14,7 +14,7 @@ from typing import Final
 from twistedkv.errors import Code, RPCError, StoppedError
 from twistedkv.pb.methods import ENDLESS_PATHS
 from twistedkv.protocols.grpc.call import GrpcCall
-from twistedkv.protocols.grpc.connection import CallConnection, ServerStream
+from twistedkv.protocols.grpc.connection import CallConnection
 from twistedkv.protocols.grpc.framing import PREFIX_BYTES, WHOLE
 from twistedkv.protocols.grpc.heads import GrpcRequest, is_grpc, parse_plain, parse_request
 from twistedkv.protocols.grpc.plain import PlainStream
@@ -24,6 +24,7 @@ from twistedkv.protocols.http2.frames import END_HEADERS, END_STREAM, ErrorCode,
 from twistedkv.protocols.http2.hpack import Fields
 from twistedkv.protocols.http2.keepalive import DEFAULT_KEEPALIVE, KeepaliveSettings
 from twistedkv.protocols.http2.limits import SILENT_POINTS, SMALL_BYTES, HTTP2Limits
+from twistedkv.protocols.http2.streams import ServerStream
 from twistedkv.protocols.limitlog import REFUSED, caused_by
 from twistedkv.protocols.rpc import CallObserver, CallPeer, MethodTable
 from twistedkv.protocols.status import LogFailure

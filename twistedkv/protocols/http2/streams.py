@@ -6,6 +6,7 @@ There is no field for the states of RFC 9113 §5.1. A connection's table has onl
 
 from __future__ import annotations
 
+from twistedkv.errors import KVError
 from twistedkv.protocols.parts import Part
 
 
@@ -46,3 +47,15 @@ class HTTP2Stream:
 
     def room(self) -> None:
         """Called when the stream can accept more data again."""
+
+
+class ServerStream(HTTP2Stream):
+    """A request on the server's side."""
+
+    def ask_for_data(self) -> None:
+        """Ask the connection to give the client credit, if the stream can take more."""
+        raise NotImplementedError
+
+    def refuse(self, error: KVError) -> None:
+        """End a request that has changed nothing."""
+        raise NotImplementedError
