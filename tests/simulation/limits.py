@@ -30,7 +30,11 @@ def lowered_limits() -> MonkeyPatcher:
     return MonkeyPatcher(
         # A client that does not read is noticed at once.
         (loopback, "MAX_UNREAD_BYTES", 200),
-        (ports, "HTTP2Limits", partial(HTTP2Limits, send_buffer_bytes=200, request_bytes=3_000, response_bytes=6_000)),
+        (
+            ports,
+            "HTTP2Limits",
+            partial(HTTP2Limits, send_buffer_bytes=200, request_bytes=3_000, write_response_bytes=6_000),
+        ),
         # Reads and watches.
         (readmemory, "TINY_READ_BYTES", 500),
         (readmemory, "TINY_READS_BYTES", 25_000),

@@ -128,7 +128,7 @@ class ResponseWriter(Protocol):
     def unsent_bytes(self) -> int:
         """How much output waits for the client to read it."""
 
-    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+    def when_room(self, size_bytes: int, build: Callable[[], None], is_write: bool = False) -> None:
         """See :meth:`twistedkv.protocols.rpc.Call.when_room`. ``build`` must not raise an exception."""
 
     def respond(self, response: CompleteResponse) -> None:

@@ -329,7 +329,7 @@ class HTTP1Connection(Protocol):
 
     # --- the writer of the current request ---------------------------------------------------------------------------
 
-    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+    def when_room(self, size_bytes: int, build: Callable[[], None], is_write: bool = False) -> None:
         """There always is room, because a request is not processed while earlier responses are unread."""
         build()
 

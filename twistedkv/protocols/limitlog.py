@@ -58,5 +58,5 @@ class LimitLog:
         logged = self._logged.setdefault(limit, set())
         if client not in logged and len(logged) < LOGGED_CLIENTS:
             logged.add(client)
-            text = "{action} of {client} at the limit {limit}: {reason}"
+            text = "{action} from {client} (limit {limit}): {reason}"
             self._warn(text, action=action, client=client, limit=limit, reason=reason)

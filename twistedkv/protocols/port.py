@@ -130,7 +130,7 @@ class AcceptedConnection(Protocol):
             if not grpc.idle:
                 self._timers.watch_deadline(grpc.next_deadline_s)
                 if grpc.request_bytes > UNCOUNTED_BYTES:
-                    self._count_requests(len(data))
+                    self._count_requests()
             if grpc.owes_ack:
                 self._timers.owe_ack(self)
             if grpc.held:
@@ -142,7 +142,7 @@ class AcceptedConnection(Protocol):
             if self.sender.client != self._contention.last and self._port.is_for_clients:
                 self._contention.note(self.sender.client)
             if self._http1.request_bytes > UNCOUNTED_BYTES:
-                self._count_requests(len(data))
+                self._count_requests()
         else:
             self._open(data)
 
@@ -209,7 +209,7 @@ class AcceptedConnection(Protocol):
     @property
     def data_bytes(self) -> int:
         """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
-        return self.request_bytes if self._grpc is None else self._grpc.held_bytes + self._grpc.requests.used_bytes
+        return self.request_bytes if self._grpc is None else self._grpc.data_bytes
 
     @property
     def held_bytes(self) -> int:
@@ -221,6 +221,11 @@ class AcceptedConnection(Protocol):
     def served_bytes(self) -> int:
         """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
         return self.request_bytes - self.held_bytes if self._grpc is None else self._grpc.served_bytes
+
+    @property
+    def has_input(self) -> bool:
+        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
+        return has_input(self.transport.transport)
 
     def limit_requests(self, size_bytes: int) -> None:
         """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
@@ -250,8 +255,8 @@ class AcceptedConnection(Protocol):
         self._call_peer.report(limit, CLOSED_CONNECTION, reason)
         self.abort()
 
-    def _count_requests(self, received_bytes: int) -> None:
-        self._port.request_turns.count(self, received_bytes)
+    def _count_requests(self) -> None:
+        self._port.request_turns.count(self)
         self._port.request_memory.count(self)
 
     def resume(self) -> None:
@@ -361,8 +366,8 @@ class AcceptedConnection(Protocol):
         return output
 
     def _limit_responses(self, grpc: GrpcServerConnection) -> None:
-        share_bytes = self._port.response_room.share_of(self, is_busy=grpc.is_sharing and not grpc.closing)
-        grpc.responses.limit_bytes = min(share_bytes, grpc.limits.response_bytes)
+        share_bytes = self._port.response_room.share_of(self, is_busy=grpc.uses_room)
+        grpc.limit_responses(share_bytes)
 
     def abort(self) -> None:
         self.transport.abortConnection()
@@ -385,7 +390,7 @@ class AcceptedConnection(Protocol):
         """Check the deadlines of calls and of closing; returns when to check again."""
         assert self._grpc is not None
         if self._is_paused:
-            self._grpc.note_progress()  # The client cannot make any.
+            self._grpc.excuse_client()
         self._grpc.expire(now_s)
         return min(self._grpc.next_deadline_s, self._grpc.check_s)
 

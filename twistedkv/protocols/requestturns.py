@@ -15,15 +15,19 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.protocols.memory import UNCOUNTED_BYTES, BufferedConnection
-from twistedkv.scheduling.fairness import ConnectionClient, FairQueue
+from twistedkv.scheduling.fairness import Client, ConnectionClient, FairQueue
 
 SHARED_BYTES: Final = 32 << 20
 PAUSE_BYTES: Final = 64 << 20
 TURNS: Final = 32  # This many connections are read at a time.
 TURN_S: Final = 1.0  # A turn ends after this time, or as soon as the client makes no progress.
-STALLED_S: Final = 3.0  # A connection is stalled if it moves less than PROGRESS_BYTES in this time.
-PROGRESS_BYTES: Final = 16 << 10
+STALLED_S: Final = 3.0  # A connection is stalled if it makes no progress for this long.
+PROGRESS_BYTES: Final = 16 << 10  # Progress means that its requests or its responses advance by this much.
 CHECK_S: Final = 0.05
+
+_SLOW_CLIENTS: Final[Client] = (
+    "slow senders"  # They share one queue, so that they do not delay those with their address.
+)
 
 
 class SendingConnection(BufferedConnection, Protocol):
@@ -43,6 +47,10 @@ class SendingConnection(BufferedConnection, Protocol):
     def served_bytes(self) -> int:
         """The size of those that wait for the member."""
 
+    @property
+    def has_input(self) -> bool:
+        """Whether data waits in its socket."""
+
     def limit_requests(self, size_bytes: int) -> None:
         """Keep :attr:`data_bytes` at about this size, if the protocol has flow control."""
 
@@ -56,10 +64,11 @@ class SendingConnection(BufferedConnection, Protocol):
 @dataclass(eq=False, slots=True)
 class _Sender:
     size_bytes: int = 0
-    received_bytes: int = 0
-    moved_bytes: int = 0  # How much was received and sent until its last progress.
+    at_progress: tuple[int, int] = (0, 0)  # The size of its requests, and the bytes sent to it, at its last progress.
     idle_s: float = 0.0  # The time since then. Checks are counted, so that a pause of the member does not count.
+    was_read: bool = False  # Whether data was received since then.
     is_paused: bool = False
+    is_slow: bool = False  # Whether it has lost a turn for lack of progress, and has had no better one since.
 
 
 class RequestTurns:
@@ -78,22 +87,22 @@ class RequestTurns:
         self._turns: dict[SendingConnection, float] = {}  # The time that is left of each turn.
         self._timer: IDelayedCall | None = None
 
-    def count(self, connection: SendingConnection, received_bytes: int) -> None:
-        """Count a connection that has received data, and pause it unless it may go on."""
+    def count(self, connection: SendingConnection) -> None:
+        """Count a connection that has received data, and pause it if its requests grow without a turn."""
         size_bytes = connection.data_bytes
         if size_bytes <= UNCOUNTED_BYTES:
             return
         sender = self._senders.setdefault(connection, _Sender())
-        self.size_bytes += size_bytes - sender.size_bytes
-        sender.size_bytes = size_bytes
-        sender.received_bytes += received_bytes
+        more_bytes = size_bytes - sender.size_bytes
+        self.size_bytes += more_bytes
+        sender.size_bytes, sender.was_read = size_bytes, True
         connection.limit_requests(self._shared_bytes // len(self._senders))
-        is_full = self.size_bytes > self._pause_bytes
-        if is_full and connection not in self._turns and connection.held_bytes > UNCOUNTED_BYTES:
+        must_wait = more_bytes > 0 and self.size_bytes > self._pause_bytes and connection not in self._turns
+        if must_wait and connection.held_bytes > UNCOUNTED_BYTES:
             connection.pause_reading()
             if not sender.is_paused:
                 sender.is_paused = True
-                self._paused.append(connection.sender.client, connection)
+                self._paused.append(_SLOW_CLIENTS if sender.is_slow else connection.sender.client, connection)
         if self._timer is None:
             self._timer = self._clock.callLater(CHECK_S, self._check)
 
@@ -108,15 +117,18 @@ class RequestTurns:
     def _check(self) -> None:
         self._timer = self._clock.callLater(CHECK_S, self._check)
         served_bytes = sum(self._measure(connection, sender) for connection, sender in list(self._senders.items()))
-        self._turns = {
-            connection: left_s - CHECK_S
-            for connection, left_s in self._turns.items()
-            if left_s > CHECK_S and self._senders[connection].idle_s <= CHECK_S
-        }
+        for connection, left_s in list(self._turns.items()):
+            sender = self._senders[connection]
+            sender.is_slow = sender.idle_s > CHECK_S
+            self._turns[connection] = left_s - CHECK_S
+            if sender.is_slow or left_s <= CHECK_S:
+                del self._turns[connection]
         if self.size_bytes > self._pause_bytes:
-            for connection in [each for each, sender in self._senders.items() if sender.idle_s >= STALLED_S]:
-                self.forget(connection)
-                connection.close_at_limit("incomplete_requests", "its requests hold memory and make no progress")
+            for connection, sender in list(self._senders.items()):
+                # If data waits and nothing was read, the member is late, and not the client.
+                if sender.idle_s >= STALLED_S and (sender.was_read or not connection.has_input):
+                    self.forget(connection)
+                    connection.close_at_limit("incomplete_requests", "its requests hold memory and make no progress")
         turns = TURNS if served_bytes < self._pause_bytes else 1
         while self._paused and (len(self._turns) < turns or self.size_bytes <= self._pause_bytes):
             connection = self._paused.popleft()
@@ -131,10 +143,11 @@ class RequestTurns:
         size_bytes, served_bytes = connection.data_bytes, connection.served_bytes
         self.size_bytes += size_bytes - sender.size_bytes
         sender.size_bytes = size_bytes
-        moved_bytes = sender.received_bytes + connection.sent_bytes
+        sent_bytes, (earlier_size_bytes, earlier_sent_bytes) = connection.sent_bytes, sender.at_progress
+        moved_bytes = abs(size_bytes - earlier_size_bytes) + sent_bytes - earlier_sent_bytes
         sender.idle_s += CHECK_S
-        if sender.is_paused or served_bytes or moved_bytes - sender.moved_bytes >= PROGRESS_BYTES:
-            sender.moved_bytes, sender.idle_s = moved_bytes, 0.0
+        if sender.is_paused or served_bytes or moved_bytes >= PROGRESS_BYTES:
+            sender.at_progress, sender.idle_s, sender.was_read = (size_bytes, sent_bytes), 0.0, False
         if size_bytes <= UNCOUNTED_BYTES and not sender.is_paused:
             self.forget(connection)
         return served_bytes

@@ -72,7 +72,7 @@ class CallPeer(NamedTuple):
         """Log and count that a limit has closed this connection, or has refused one of its calls."""
         if self.limits is not None:
             client, address = self.sender.client or self.client, client_of("", None, self.host)
-            self.limits.report(limit, action, client if client == address else f"{client} ({address})", reason)
+            self.limits.report(limit, action, client if client == address else f"{client} at {address}", reason)
 
     def report_error(self, error: BaseException) -> None:
         """:meth:`report` the error of a call, if a limit has caused it."""
@@ -149,10 +149,11 @@ class Call:
         """Whether :attr:`unsent_bytes` depends only on the client, and not on work that the transport has to do."""
         return True
 
-    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+    def when_room(self, size_bytes: int, build: Callable[[], None], is_write: bool = False) -> None:
         """Call ``build`` when the connection has room for a response of about this size, unless the call ends first.
 
-        The room is reserved until the response is sent. An exception fails the call.
+        The room is reserved until the response is sent. Writes have room of their own, so that reads do not wait
+        for the cluster. An exception fails the call.
         """
         build()
 

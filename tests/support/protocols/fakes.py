@@ -15,8 +15,6 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.protocols.http2.limits import HTTP2Limits
-from twistedkv.protocols.http2.shares import Shares
 from twistedkv.protocols.rpc import CallPeer
 from twistedkv.scheduling.turns import Slicer
 
@@ -201,7 +199,8 @@ class FakeGrpc:
         self.peer = peer
         self.closing = self.is_sharing = False
         self.error = None
-        self.limits, self.responses = HTTP2Limits(), Shares(0)
+        self.uses_room = False
+        self.limit_responses = lambda size_bytes: None
         self.held = False
         self.owes_ack = False
         self.idle = True

@@ -155,7 +155,7 @@ class RecordingWriter:
         self.unsent_bytes = 0
         self.on_writable: Callable[[], None] | None = None
 
-    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+    def when_room(self, size_bytes: int, build: Callable[[], None], is_write: bool = False) -> None:
         build()
 
     def respond(self, answer: CompleteResponse) -> None:

@@ -290,3 +290,21 @@ class TurnTests(PortCase):
                 self.run_for(requestturns.STALLED_S)
                 self.assertEqual(self.closed(), 6 * [True] + [False])
                 self.assertEqual(self.port.limits.counts, {"incomplete_requests": 6})
+
+    def test_other_frames_are_no_progress(self) -> None:
+        wire = self.connect(h2_incomplete(500_000))
+        for _ in range(round(requestturns.STALLED_S) + 2):
+            wire.client.write(3 * frames.frame(0x77, 0, 0, bytes(10_000)))
+            self.run_for(1)
+        self.assertEqual(self.closed(), [True])
+
+    def test_slow_senders_do_not_delay_others(self) -> None:
+        """They make enough progress to stay connected, and there are so many that their turns take seconds."""
+        slow = [self.connect(http1_incomplete(LIMIT_BYTES)[:150_000]) for _ in range(60)]
+        for step in range(20):
+            for wire in slow:
+                wire.client.write(bytes(5_000))
+            if step == 19:
+                self.upload()
+            self.run_for(0.5)
+        self.assertEqual((self.answered()[-1], any(self.closed())), (True, False))

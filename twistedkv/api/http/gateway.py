@@ -254,8 +254,8 @@ class GatewayCall(Call):
         self._feeding = False
         self.feed()
 
-    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
-        self._writer.when_room(size_bytes, partial(self.build_safely, build))
+    def when_room(self, size_bytes: int, build: Callable[[], None], is_write: bool = False) -> None:
+        self._writer.when_room(size_bytes, partial(self.build_safely, build), is_write)
 
     def reply(self, message: bytes) -> None:
         if len(message) > self._gateway.slice_bytes:

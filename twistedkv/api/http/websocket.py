@@ -149,7 +149,7 @@ class WebSocket:
 
     # The following methods implement ResponseWriter for the call.
 
-    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+    def when_room(self, size_bytes: int, build: Callable[[], None], is_write: bool = False) -> None:
         build()
 
     def respond(self, response: CompleteResponse) -> None:

@@ -354,11 +354,11 @@ class ServiceCall(Call):
         except Exception as error:
             self.fail(error)
 
-    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+    def when_room(self, size_bytes: int, build: Callable[[], None], is_write: bool = False) -> None:
         if self.exchange.is_over:  # A change goes on without its client.
             build()
         else:
-            self.exchange.writer.when_room(size_bytes, partial(self.build_safely, build))
+            self.exchange.writer.when_room(size_bytes, partial(self.build_safely, build), is_write)
 
     def reply(self, message: bytes) -> None:
         if not self.done:

@@ -59,7 +59,10 @@ from twistedkv.storage.mvcc.index import KeyIndex
 # levels, and an entry that has more would stop all members.
 _PUT, _DELETE, _TXN, _COMPACTION = b"\x22", b"\x2a", b"\x32", b"\x3a"
 _LARGE_TXN_BYTES = 32 << 10  # A larger transaction may have so many operations that decoding them would take too long.
-_LARGE_RESPONSE_BYTES = 1 << 20  # An estimate stops at this size, and it stands for a size that is unknown.
+_LARGE_RESPONSE_BYTES = 8 << 20  # No response reserves more room than this, so an estimate stops there.
+_OLD_RANGE_BYTES = (
+    128 << 10
+)  # The lowest estimate for a range at an old revision, whose values the index does not know.
 _TOO_LARGE = (
     "twistedkv: the response would be too large for the member's memory limit, so nothing was changed; use smaller "
     "ranges, or delete without the previous values"
@@ -139,7 +142,7 @@ class KVService:
         """Propose a write when its connection has room for the response, which cannot wait once it is applied."""
         size_bytes = _response_bytes(self.applier.store.index, request)
         if size_bytes > SMALL_BYTES:
-            call.when_room(size_bytes, propose)
+            call.when_room(size_bytes, propose, is_write=True)
         else:
             propose()
 
@@ -292,21 +295,26 @@ def _estimated_bytes(index: KeyIndex, request: Operation) -> int:
 
 
 def _response_bytes(index: KeyIndex, request: Operation) -> int:
-    """The approximate size of the pairs that a write may return, up to ``_LARGE_RESPONSE_BYTES``."""
+    """The approximate size of the pairs that a write may return. It is not exact above ``_LARGE_RESPONSE_BYTES``."""
     if isinstance(request, Transaction):
-        size_bytes = 0
-        for operation in (*request.success, *request.failure):
-            size_bytes += _response_bytes(index, operation)
-            if size_bytes >= _LARGE_RESPONSE_BYTES:
-                break
-        return size_bytes
+        return max(_branch_bytes(index, request.success), _branch_bytes(index, request.failure))
     if isinstance(request, RangeRequest) and not request.count_only:
         size = index.estimate_size(request.key, request.range_end, max(request.limit, 0))
-        return _LARGE_RESPONSE_BYTES if request.revision > 0 else size.key_bytes + size.value_bytes
+        size_bytes = size.key_bytes + (0 if request.keys_only else size.value_bytes)
+        return max(size_bytes, _OLD_RANGE_BYTES) if request.revision > 0 else size_bytes
     if isinstance(request, PutRequest | DeleteRangeRequest) and request.prev_kv:
         size = index.estimate_size(request.key, getattr(request, "range_end", b""))
         return size.key_bytes + size.value_bytes
     return 0
+
+
+def _branch_bytes(index: KeyIndex, operations: Sequence[Operation]) -> int:
+    size_bytes = 0
+    for operation in operations:
+        size_bytes += _response_bytes(index, operation)
+        if size_bytes >= _LARGE_RESPONSE_BYTES:
+            break
+    return size_bytes
 
 
 class _Unnesting:

@@ -70,9 +70,9 @@ class GrpcCall(Call, ServerStream):
     def unsent_bytes(self) -> int:
         return self.queued_bytes
 
-    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+    def when_room(self, size_bytes: int, build: Callable[[], None], is_write: bool = False) -> None:
         if not self.done:
-            self.connection.when_room(self, size_bytes, partial(self.build_safely, build))
+            self.connection.when_room(self, size_bytes, partial(self.build_safely, build), is_write)
 
     def reply(self, message: bytes) -> None:
         if self.done:
@@ -323,7 +323,7 @@ class GrpcCall(Call, ServerStream):
         if self._handed:
             self._account(len(reader))
             if len(self.message) > SMALL_BYTES:
-                self.connection.serve(self, len(self.message))
+                self.connection.serve(self, len(self.message), self.head.path)
             self._run(self.method.handler, self)
         elif len(reader):
             raise RPCError(Code.UNKNOWN, "unexpected EOF")

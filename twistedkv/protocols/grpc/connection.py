@@ -6,6 +6,9 @@ back the credit of the connection instead would be a deadlock, because clients i
 
 For example, a client sends 100 puts of 1 MB. After 16 MiB, all are incomplete, and the window is lowered. The first 17
 get credit for their rest. Each response lets one more continue. Lease renewals need no credit, so they do not wait.
+
+HAProxy forwards frames in their order, so a stream without credit blocks all others. Therefore a connection that does
+not use its credit gets the full window back. Then only the limits of the port apply.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from math import inf
 from typing import Final
 
 from twistedkv.errors import Code, RPCError, TooManyRequestsError
+from twistedkv.pb.methods import CAMPAIGN, LOCK
 from twistedkv.protocols.grpc.heads import GrpcRequest
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.keepalive import KeepaliveSettings
@@ -27,12 +31,16 @@ from twistedkv.protocols.limitlog import caused_by
 from twistedkv.protocols.rpc import CallObserver
 from twistedkv.protocols.status import LogFailure
 
-CHECK_S: Final = 1.0  # While calls wait, their progress is checked at this interval.
-STALLED_CHECKS: Final = 3  # After this many checks without progress, incomplete requests lose their turn.
-LASTING_CHECKS: Final = 12  # So do complete ones after this many. They outlast the timeout of a write, as a lock may.
+CHECK_S: Final = 0.25  # While requests or writes wait, their progress is checked at this interval.
+UNUSED_CREDIT_CHECKS: Final = 3  # If credit is not used for this many checks, the connection is no longer throttled,
+LASTING_CHECKS: Final = 48  # and likewise if no request ends for this many. That is longer than the timeout of a write.
+UNTHROTTLED_S: Final = 60.0  # It can be throttled again when it has kept its limit for this long.
+STALLED_CHECKS: Final = 12  # See CallConnection.unavailable.
 THROTTLED_S: Final = 1.0  # The window stays low for at least this long, because a change costs time for each stream.
 LARGE_RESPONSES: Final = 4  # This many responses of any size fit into a limit, because reading one may take long.
 
+_LOCKING_PATHS: Final = tuple(path for method in (LOCK, CAMPAIGN) for path in (method.path, *method.json_paths))
+_MIN_WRITE_ROOM_BYTES: Final = 1 << 20
 _STREAM_CREDIT_BYTES: Final = 64 << 10  # While throttled, a stream of small messages gets this much at a time.
 
 
@@ -46,7 +54,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
     Attributes:
         held_bytes: the buffered data of incomplete requests and paused calls.
         requests: the requests above ``SMALL_BYTES`` that are complete, or have got credit. The port lowers the limit.
-        responses: the room that is reserved for responses. The port lowers this limit, too.
+        reads, writes: the room that is reserved for their responses. The port lowers these limits, too.
         is_sharing: whether :meth:`admit` has to be called before output is taken, and :meth:`release` when a call ends.
         check_s: when :meth:`check_progress` has to be called.
     """
@@ -65,23 +73,32 @@ class CallConnection(ServerConnection[GrpcRequest]):
         self.observer = observer
         self.held_bytes = 0
         self.requests = Shares(limits.request_bytes)
-        self.responses = Shares(limits.response_bytes)
+        self.reads = Shares(limits.read_response_bytes)
+        self.writes = Shares(limits.write_response_bytes)
+        self._complete = Shares(0)  # The requests above SMALL_BYTES that are complete.
         self._unread = Shares(limits.unsent_bytes)  # All complete responses above SMALL_BYTES that are not sent yet.
         self.is_sharing = False
         self.check_s = inf
-        self._idle_checks = 0
+        self._idle_checks = 0  # The checks since a request or a write has ended.
+        self._unused_credit_checks = 0
+        self._unthrottled_until_s = -inf
         self._throttled_s: float | None = None  # When the limit was last exceeded, while the connection is throttled.
 
     @property
     def request_bytes(self) -> int:
         """The approximate memory of the requests and open calls."""
-        return self.held_bytes + self.requests.used_bytes + CALL_BYTES * len(self.streams)
+        return self.held_bytes + self._complete.used_bytes + CALL_BYTES * len(self.streams)
+
+    @property
+    def data_bytes(self) -> int:
+        """The size of the requests, as far as they were received."""
+        return self.held_bytes + self._complete.used_bytes
 
     @property
     def served_bytes(self) -> int:
         """The size of the requests that wait for the member, and not for the client."""
-        shares, unbuilt = self.requests.sizes.items(), self.responses.waiting
-        return sum(size for each, size in shares if each.remote_closed and not (each.local_closed or each in unbuilt))
+        complete = self._complete.sizes.items()
+        return sum(size for each, size in complete if not (each.local_closed or self._waits_for_room(each)))
 
     @property
     def has_too_much_unread(self) -> bool:
@@ -94,7 +111,8 @@ class CallConnection(ServerConnection[GrpcRequest]):
         """Add ``size``, which may be negative, to the buffered request data. This may refuse the stream's request."""
         self.held_bytes += size
         if size > 0:
-            if self.held_bytes > self.limits.held_bytes + SMALL_BYTES * len(self.streams):
+            is_exceeded = self.held_bytes > self.limits.held_bytes + SMALL_BYTES * len(self.streams)
+            if is_exceeded and self._now_s >= self._unthrottled_until_s:
                 stream.refuse(caused_by("incomplete_requests", TooManyRequestsError()))
             self._throttle_if_full()
 
@@ -106,7 +124,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
             self.credit(stream)
         elif size_bytes > SMALL_BYTES:
             if buffered_bytes > SMALL_BYTES:
-                self.note_progress()
+                self._unused_credit_checks = 0
             self.is_sharing = True
             # Data that arrives during the wait changes both terms by the same amount.
             increment = size_bytes - buffered_bytes + stream.unconsumed_bytes
@@ -114,10 +132,14 @@ class CallConnection(ServerConnection[GrpcRequest]):
         elif stream.unconsumed_bytes > SMALL_BYTES // 2:
             self._grant(stream, stream.unconsumed_bytes + _STREAM_CREDIT_BYTES)
 
-    def serve(self, stream: ServerStream, size_bytes: int) -> None:
-        """Count a complete request until its response is sent."""
+    def serve(self, stream: ServerStream, size_bytes: int, path: str) -> None:
+        """Count a complete request until its response is sent, unless it may wait for a lock."""
+        if path.endswith(_LOCKING_PATHS):
+            self.release(stream)
+            return
         self.is_sharing = True
         self.requests.take(stream, size_bytes)
+        self._complete.take(stream, size_bytes)
         self._throttle_if_full()
 
     def shed(self, size_bytes: int) -> None:
@@ -126,7 +148,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
         for stream in reversed(list(self.streams.values())):
             if self.request_bytes <= until_bytes:
                 break
-            if isinstance(stream, ServerStream) and (not stream.remote_closed or stream in self.responses.waiting):
+            if isinstance(stream, ServerStream) and (not stream.remote_closed or self._waits_for_room(stream)):
                 stream.refuse(caused_by("open_requests", TooManyRequestsError()))
 
     def _grant(self, stream: ServerStream, increment: int) -> None:
@@ -138,10 +160,20 @@ class CallConnection(ServerConnection[GrpcRequest]):
     def _throttle_if_full(self) -> None:
         if self.held_bytes + self.requests.used_bytes <= self.requests.limit_bytes or self.closing:
             return
+        if self._now_s < self._unthrottled_until_s:
+            self._unthrottled_until_s = self._now_s + UNTHROTTLED_S
+            return
         was_throttled, self._throttled_s = self._throttled_s is not None, self._now_s
         if not was_throttled:
             self.is_sharing = True
             self._set_window(SMALL_BYTES)
+
+    def _stop_throttling(self) -> None:
+        self._throttled_s = None
+        self.requests.limit_bytes = self.limits.request_bytes
+        for stream in list(self.requests.waiting):
+            self.requests.release(stream)
+        self._set_window(self.limits.stream_window_bytes)
 
     def _set_window(self, size_bytes: int) -> None:
         self.flow.out.append(frames.settings(((frames.INITIAL_WINDOW_SIZE, size_bytes),)))
@@ -152,11 +184,25 @@ class CallConnection(ServerConnection[GrpcRequest]):
 
     # --- responses ----------------------------------------------------------------------------------
 
-    def when_room(self, stream: ServerStream, size_bytes: int, build: Callable[[], None]) -> None:
+    def when_room(self, stream: ServerStream, size_bytes: int, build: Callable[[], None], is_write: bool) -> None:
         """See :meth:`twistedkv.protocols.rpc.Call.when_room`."""
         self.is_sharing = True
-        self.responses.ask(stream, min(size_bytes, self.limits.response_bytes // LARGE_RESPONSES), build)
+        limit_bytes = self.limits.write_response_bytes if is_write else self.limits.read_response_bytes
+        (self.writes if is_write else self.reads).ask(stream, min(size_bytes, limit_bytes // LARGE_RESPONSES), build)
         self.signal()
+
+    def limit_responses(self, size_bytes: int) -> None:
+        """Reserve at most this much room. Writes always have enough to keep their order, unless they are a burst."""
+        self.reads.limit_bytes = min(size_bytes, self.limits.read_response_bytes)
+        self.writes.limit_bytes = min(max(size_bytes, _MIN_WRITE_ROOM_BYTES), self.limits.write_response_bytes)
+
+    @property
+    def uses_room(self) -> bool:
+        """Whether room for responses is reserved, or will be."""
+        return bool(self.reads.sizes or self.reads.waiting or self.writes.sizes or self.writes.waiting)
+
+    def _waits_for_room(self, stream: HTTP2Stream) -> bool:
+        return stream in self.reads.waiting or stream in self.writes.waiting
 
     def end(self, stream: HTTP2Stream, tail: bytes) -> None:
         if stream.queued_bytes > SMALL_BYTES:
@@ -168,65 +214,63 @@ class CallConnection(ServerConnection[GrpcRequest]):
 
     def release(self, stream: HTTP2Stream) -> None:
         """End the shares of a stream, and its waits."""
-        if stream in self.requests.sizes or stream in self.responses.sizes:
-            self.note_progress()
-        self.requests.release(stream)
-        self.responses.release(stream)
-        self._unread.release(stream)
+        if stream in self.requests.sizes or stream in self.writes.sizes:
+            self._idle_checks = 0
+        for shares in self._all_shares():
+            shares.release(stream)
 
     def admit(self) -> None:
         """Let waiting calls continue, as far as there is room."""
-        requests, responses = self.requests, self.responses
-        self._unread.admit()
-        requests.admit()
-        responses.admit()
-        if requests.waiting or responses.waiting:
+        for shares in self._all_shares():
+            shares.admit()
+        if self.requests.waiting or self.writes.waiting:
             if self.check_s == inf:
                 self.check_s = self._now_s
         elif (
             self._throttled_s is not None
             and not 0 <= self._now_s - self._throttled_s < THROTTLED_S
-            and self.held_bytes + requests.used_bytes <= requests.limit_bytes // 2
+            and self.held_bytes + self.requests.used_bytes <= self.requests.limit_bytes // 2
         ):
-            self._throttled_s = None
-            requests.limit_bytes = self.limits.request_bytes
-            self._set_window(self.limits.stream_window_bytes)
+            self._stop_throttling()
 
     def after_output(self) -> None:
         """Ask for another turn if sending has made room."""
-        requests, responses = self.requests, self.responses
-        if requests.can_admit or responses.can_admit:
+        if self.requests.can_admit or self.reads.can_admit or self.writes.can_admit:
             self.signal()
-        elif not (requests.sizes or responses.sizes or self._unread.sizes):
+        elif not (self.requests.sizes or self.uses_room or self._unread.sizes):
             self.admit()
             self.is_sharing = self._throttled_s is not None
 
-    def note_progress(self) -> None:
-        """Record that the waiting calls have come closer to their turn."""
-        self._idle_checks = 0
+    def excuse_client(self) -> None:
+        """Record that the client cannot use its credit, because the connection is not read."""
+        self._unused_credit_checks = 0
 
     def check_progress(self, now_s: float) -> None:
-        """Take the turn from requests that keep others waiting, because they do not complete or do not end."""
-        is_waiting = bool(self.requests.waiting or self.responses.waiting)
+        """Stop throttling if the requests that have their turn do not complete, or do not end."""
+        requests = self.requests
+        is_waiting = bool(requests.waiting or self.writes.waiting)
         self.check_s = now_s + CHECK_S if is_waiting else inf
         self._idle_checks = self._idle_checks + 1 if is_waiting else 0
-        if self._idle_checks >= STALLED_CHECKS:
-            for stream in list(self.requests.sizes):
-                is_lasting = self._idle_checks >= LASTING_CHECKS and not stream.local_closed
-                if not stream.remote_closed or (is_lasting and stream not in self.responses.waiting):
-                    self.requests.release(stream)
-            self.signal()
+        has_credit = bool(requests.waiting) and len(requests.sizes) > len(self._complete.sizes)
+        self._unused_credit_checks = self._unused_credit_checks + 1 if has_credit else 0
+        is_lasting = bool(requests.waiting) and self._idle_checks >= LASTING_CHECKS and self.served_bytes > 0
+        if is_lasting or self._unused_credit_checks >= UNUSED_CREDIT_CHECKS:
+            self._unthrottled_until_s = now_s + UNTHROTTLED_S
+            self._stop_throttling()
 
     def unavailable(self, stream: ServerStream, text: str) -> None:
-        """A call is about to fail with UNAVAILABLE. If nothing has moved for seconds, so do those that wait behind it.
+        """A call is about to fail with UNAVAILABLE. If none has ended for seconds, so do those that wait behind it.
 
         Without a quorum, each turn would otherwise take a whole timeout.
         """
-        if self._idle_checks >= STALLED_CHECKS and (stream in self.requests.sizes or stream in self.responses.sizes):
-            self.note_progress()
-            for waiting in (*self.requests.waiting, *self.responses.waiting):
+        if self._idle_checks >= STALLED_CHECKS and (stream in self.requests.sizes or stream in self.writes.sizes):
+            self._idle_checks = 0
+            for waiting in (*self.requests.waiting, *self.writes.waiting):
                 if isinstance(waiting, ServerStream):
                     waiting.refuse(RPCError(Code.UNAVAILABLE, text))
+
+    def _all_shares(self) -> tuple[Shares, ...]:
+        return self._unread, self._complete, self.requests, self.reads, self.writes
 
     def _local_end(self, stream: HTTP2Stream) -> None:
         super()._local_end(stream)

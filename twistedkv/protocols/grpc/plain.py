@@ -119,14 +119,14 @@ class PlainStream(ServerStream):
     def unsent_bytes(self) -> int:
         return self.queued_bytes
 
-    def when_room(self, size_bytes: int, build: Callable[[], None]) -> None:
+    def when_room(self, size_bytes: int, build: Callable[[], None], is_write: bool = False) -> None:
         def admitted() -> None:
             build()
             if self._head.method == "GET" and not self._over:  # It may be a long poll.
                 self._connection.release(self)
 
         if not self._over:
-            self._connection.when_room(self, size_bytes, admitted)
+            self._connection.when_room(self, size_bytes, admitted, is_write)
 
     def respond(self, response: CompleteResponse) -> None:
         if self._over:
@@ -191,7 +191,7 @@ class PlainStream(ServerStream):
         body = b"".join(self._body)
         self._release()
         if len(body) > SMALL_BYTES:
-            self._connection.serve(self, len(body))
+            self._connection.serve(self, len(body), self._head.target)
         try:
             cancel = self._route.handler.serve(body, self._peer, self)
         except Exception as error:

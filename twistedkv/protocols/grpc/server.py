@@ -201,7 +201,7 @@ class GrpcServerConnection(CallConnection):
                 waiting.remote_closed = True
                 waiting.message = data[stop - size : stop]
                 if size > SMALL_BYTES:
-                    self.serve(waiting, size)
+                    self.serve(waiting, size, waiting.head.path)
                 try:
                     waiting.method.handler(waiting)
                 except Exception as error:

@@ -35,7 +35,8 @@ class HTTP2Limits:
     continuation_frames: int = 16  # The limit for one header block.
     control_frame_points: int = 5_000  # The limit for one window. See ControlFrames.
     request_bytes: int = 16 << 20  # With more requests in progress than this, further ones wait at the client.
-    response_bytes: int = 4 << 20  # With more room than this reserved for responses, further ones wait to be built.
+    read_response_bytes: int = 4 << 20  # With more room than this reserved for responses, further reads wait.
+    write_response_bytes: int = 32 << 20  # The same for writes, which keep their room until they are committed.
     unsent_bytes: int = 128 << 20  # With more unread responses than this, further calls are refused.
     held_bytes: int = 64 << 20  # With more incomplete requests and data of paused calls, a call that grows is refused.
     connection_window_bytes: int = 16 << 20  # The receive window of the connection.

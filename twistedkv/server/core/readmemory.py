@@ -443,7 +443,7 @@ class ReadPool:
             for reservation in unread.values():
                 self._end(reservation)
             for call in unread:
-                call.peer.report("unread_responses", "discarded a response", "the client reads too slowly")
+                call.peer.report("unread_responses", "ended a read", "the client reads too slowly")
                 call.abandon()
             self._grant()
 

@@ -344,7 +344,7 @@ class TransportTests(ReaderCase):
             (TXN, pb.TxnRequest(success=[write, read])),
             (PUT, pb.PutRequest(key=b"v", ignore_value=True, prev_kv=True)),
         ):
-            client = H2Client(HTTP2Limits(response_bytes=100_000), table=self.table)
+            client = H2Client(HTTP2Limits(read_response_bytes=100_000, write_response_bytes=100_000), table=self.table)
             client.auto_ack = False
             streams = [client.send(method.path, request.SerializeToString()) for _ in range(50)]
             for _ in range(10):
@@ -364,7 +364,7 @@ class TransportTests(ReaderCase):
             self.table, self.member.clock, 1 << 20, self.fail, Counts(), self.member.member.host.slicer
         )
         writer, waiting = RecordingWriter(), []
-        self.patch(writer, "when_room", lambda _, build: waiting.append(build))
+        self.patch(writer, "when_room", lambda _, build, is_write: waiting.append(build))
         gateway.find("POST", "/v3/kv/range", ()).serve(b'{"key":"dg=="}', CallPeer("192.0.2.7", 1, None, True), writer)
         self.assertEqual(writer.answers, [])
         waiting.pop()()

@@ -424,7 +424,8 @@ class EndTests(SynchronousTestCase):
     def test_go_away_with_an_error_adds_its_reason(self) -> None:
         plain = self.ends_after()[0][1]
         for code, name in ((ErrorCode.ENHANCE_YOUR_CALM, "ENHANCE_YOUR_CALM"), (4711, "4711")):
-            call, watch = self.ends_after(frames.goaway(3, code, b"too_many_pings"), frames.goaway(3, 0))
+            goaway = frames.frame(frames.GOAWAY, 0, 0, (3 << 32 | code).to_bytes(8) + b"too_many_pings")
+            call, watch = self.ends_after(goaway, frames.goaway(3, ErrorCode.NO_ERROR))
             self.assertEqual((call[0], call), (14, watch))
             self.assertRegex(call[1], f"^{plain}.*{name}.*too_many_pings")
 

@@ -3,19 +3,29 @@
 from __future__ import annotations
 
 from functools import partial
+from itertools import product
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.protocols.grpcpeers import LATER, PUT, WATCH, H2Client, framed, put_bytes
 from twistedkv.errors import Code, KeyNotFoundError, RequestTimeoutError, TooManyRequestsError
-from twistedkv.protocols.grpc.connection import CHECK_S, LASTING_CHECKS, STALLED_CHECKS, THROTTLED_S
+from twistedkv.pb.methods import CAMPAIGN
+from twistedkv.protocols.grpc.connection import (
+    CHECK_S,
+    LASTING_CHECKS,
+    STALLED_CHECKS,
+    THROTTLED_S,
+    UNUSED_CREDIT_CHECKS,
+)
 from twistedkv.protocols.http2.limits import SMALL_BYTES, HTTP2Limits
+from twistedkv.protocols.rpc import MethodTable, ServerMethod
 
 LARGE = 30_000
 LIMITS = HTTP2Limits(
     request_bytes=50_000,
-    response_bytes=100_000,
+    read_response_bytes=100_000,
+    write_response_bytes=100_000,
     connection_window_bytes=100_000,
     held_bytes=300_000,
     unsent_bytes=400_000,
@@ -96,10 +106,39 @@ class RequestTests(BurstCase):
             self.client.send_body(self.client.open(PUT), framed(bytes(LARGE))[:-1])
         self.client.pump()
         self.burst(1)
-        self.wait(STALLED_CHECKS - 1)
+        self.wait(UNUSED_CREDIT_CHECKS - 1)
         self.assertEqual(self.calls, [])
         self.wait(1)
         self.assertEqual(len(self.calls), 1)
+
+    def test_a_proxy_that_keeps_the_order_of_frames(self) -> None:
+        """As with HAProxy, a stream without credit blocks all others. The requests exceed ``held_bytes``."""
+        client, body = self.client, framed(bytes(LARGE))
+        streams = [client.open(LATER) for _ in range(20)]
+        checks = 0
+        for start, stream_id in product(range(0, len(body), 3000), streams):
+            piece = body[start : start + 3000]
+            while client.h2.local_flow_control_window(stream_id) < len(piece):
+                self.wait(1)
+                checks += 1
+                self.assertLessEqual(checks, UNUSED_CREDIT_CHECKS)
+            client.h2.send_data(stream_id, piece, end_stream=start + 3000 >= len(body))
+            client.pump()
+        self.assertEqual((checks, len(self.calls)), (UNUSED_CREDIT_CHECKS, 20))
+
+    def test_requests_for_locks_do_not_count(self) -> None:
+        table = MethodTable([ServerMethod(CAMPAIGN, self.calls.append)])
+        self.client = H2Client(LIMITS, table=table)
+        for _ in range(20):
+            self.client.send(CAMPAIGN.path, bytes(LARGE))
+        self.client.pump()
+        self.assertEqual(len(self.calls), 20)
+
+    def test_only_received_data_counts_for_the_port(self) -> None:
+        for _ in range(60):
+            self.client.send_body(self.client.open(PUT), framed(bytes(LARGE))[:1000])
+        self.client.pump()
+        self.assertEqual(self.client.server.data_bytes, 60_000)
 
     def test_calls_that_last_lose_their_turn(self) -> None:
         self.burst()
@@ -111,7 +150,7 @@ class RequestTests(BurstCase):
 
     def test_without_a_quorum_all_fail_with_the_first(self) -> None:
         streams = self.burst()
-        self.wait(7)
+        self.wait(STALLED_CHECKS)
         for call in self.calls:
             call.fail(RequestTimeoutError())
         self.client.pump()
@@ -120,7 +159,7 @@ class RequestTests(BurstCase):
     def test_other_failures_concern_one_call(self) -> None:
         """So does a timeout while other calls succeed."""
         streams = self.burst()
-        self.wait(7)
+        self.wait(STALLED_CHECKS)
         self.calls[0].fail(KeyNotFoundError())
         self.calls[1].fail(RequestTimeoutError())
         self.client.pump()
@@ -151,7 +190,7 @@ class ResponseTests(BurstCase):
             self.setUp()
             self.client.h2.increment_flow_control_window(1 << 30)
             streams = self.read(200, size_bytes)
-            self.assertEqual(sum(call.done for call in self.calls), LIMITS.response_bytes // size_bytes)
+            self.assertEqual(sum(call.done for call in self.calls), LIMITS.read_response_bytes // size_bytes)
             self.client.pump()
             self.assertEqual(self.statuses(streams), {(0, "")})
 
@@ -174,6 +213,21 @@ class ResponseTests(BurstCase):
         self.client.h2.increment_flow_control_window(100)
         self.client.pump()
         self.assertEqual(self.statuses([small]), {(0, "")})
+
+    def test_reads_do_not_wait_for_writes(self) -> None:
+        """Without a quorum, the writes fail together."""
+        writes = [self.client.send(LATER, b"") for _ in range(20)]
+        self.client.pump()
+        for call in self.calls:
+            call.when_room(20_000, lambda: None, is_write=True)
+        reads = self.read(20, 20_000)
+        self.client.pump()
+        self.assertEqual(self.statuses(reads), {(0, "")})
+        self.wait(STALLED_CHECKS)
+        for call in self.calls[:5]:
+            call.fail(RequestTimeoutError())
+        self.client.pump()
+        self.assertEqual(self.statuses(writes), {(Code.UNAVAILABLE, RequestTimeoutError.text)})
 
     def test_a_cancelled_response_is_not_built(self) -> None:
         streams = self.read(20, 20_000)
@@ -235,11 +289,13 @@ class RandomBurstTests(SynchronousTestCase):
             else:
                 for call in calls[asked : asked + 3]:
                     asked += 1
-                    call.when_room(sizes[call.stream_id], partial(call.reply, bytes(sizes[call.stream_id])))
+                    call.when_room(
+                        sizes[call.stream_id], partial(call.reply, bytes(sizes[call.stream_id])), random.random() < 0.5
+                    )
             client.now_s += 0.01
             begun_bytes = sum(len(call.message) for call in calls if not call.done)
             self.assertLessEqual(server.held_bytes + begun_bytes, most_held + (SMALL_BYTES + 5) * len(server.streams))
-            self.assertLessEqual(server.flow.unsent_bytes, LIMITS.response_bytes * 2)
+            self.assertLessEqual(server.flow.unsent_bytes, 3 * LIMITS.read_response_bytes)
         self.assertEqual((left, unanswered, client.goaway), (0, [], None))
         for stream_id in sizes.keys() - cancelled:
             answer = client.answers[stream_id]

@@ -206,7 +206,7 @@ class PlainTests(SynchronousTestCase):
     def test_responses_wait_for_room(self) -> None:
         value = b"v" * 5_000
         client = Client()
-        client.server.responses.limit_bytes = 15_000
+        client.server.reads.limit_bytes = 15_000
         client.ask("PUT", "/v2/keys/k", b"value=" + value, ("content-type", FORM_TYPE))
         streams = [client.ask("GET", "/v2/keys/k") for _ in range(30)]
         self.assertLess(client.server.flow.unsent_bytes, 30_000)
