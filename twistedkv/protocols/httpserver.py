@@ -537,10 +537,13 @@ class HTTP1Connection(Protocol):
         if cancel is not None and self._state in _CANCELLABLE:
             self._cancel = cancel
 
-    def _refuse(self, refusal: RequestRefusedError) -> None:
-        """Answer a malformed request like Go's net/http, and close the connection."""
+    def _log_refusal(self, refusal: RequestRefusedError) -> None:
         if refusal.status == HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
             self._peer.report("header_size", CLOSED_CONNECTION, refusal.text)
+
+    def _refuse(self, refusal: RequestRefusedError) -> None:
+        """Answer a malformed request like Go's net/http, and close the connection."""
+        self._log_refusal(refusal)
         self._state = TRANSITIONS[self._state][CLOSING]
         self._cancel_request()
         end = b"Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n" + refusal.text.encode("ascii")

@@ -70,9 +70,8 @@ class PeerConnection(HTTP1Connection):
         _log.failure("cannot check the address of a peer", failure)
         self.transport.abortConnection()
 
-    def _refuse(self, refusal: RequestRefusedError) -> None:
+    def _log_refusal(self, refusal: RequestRefusedError) -> None:
         _log.warn("invalid request from {peer}: {problem}", peer=self._peer.host, problem=refusal)
-        super()._refuse(refusal)
 
 
 def check_origin(
