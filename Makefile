@@ -139,7 +139,7 @@ test-long: .venv/.dev etcd seaweedfs ## Run the long tests: chaos, crashes, soak
 	$(PY) -m tests.support.released.program
 	$(TRIAL) -j 3 $(TIMED_TESTS); timed=$$?; $(TIER) $(UNTIMED_TESTS) && $(TRIAL) $(LOAD_TESTS) && exit $$timed
 
-test-kubernetes: .venv/.dev etcd helm ## Run Kubernetes' API server and controller manager on members, and kill them.
+test-kubernetes: .venv/.dev etcd helm ## Run Kubernetes' tests of its storage, and its API server and controller manager on members that are killed. Needs Go.
 	$(PY) -m tests.kubernetes.programs
 	$(TRIAL) tests.kubernetes
 
