@@ -1,4 +1,7 @@
-"""Clusters keep Raft's guarantees (Raft, figure 3) despite lost and repeated messages and crashes."""
+"""Clusters keep Raft's guarantees (Raft, figure 3) despite lost and repeated messages and crashes.
+
+The seed chooses each member's extensions of etcd's protocol, as in a cluster of different releases and etcd.
+"""
 
 from __future__ import annotations
 
@@ -9,9 +12,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.simulation.sabotage import LACKING
 from tests.support.examples import examples
 from tests.support.selection import slow
 from twistedkv.pb import raft_pb2
+from twistedkv.protocols.peer.identity import BOUND_PROPOSALS, EARLY_COMMITS, FAST_FAILOVER, FAST_READS
 from twistedkv.raft.confchange import ConfChangeError, decode
 from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.log import NO_LIMIT, RaftLog
@@ -32,6 +37,7 @@ from twistedkv.raft.messages import (
 from twistedkv.raft.node import RaftNode
 
 STEPS = 12_000  # One step in ten is a tick.
+EXTENSIONS = (BOUND_PROPOSALS, EARLY_COMMITS, FAST_FAILOVER, FAST_READS)
 
 
 class Server:
@@ -40,6 +46,7 @@ class Server:
     def __init__(self, cluster: Cluster, number: int, meta: SnapshotMeta) -> None:
         self.cluster = cluster
         self.number = number
+        self.extensions = {extension for extension in EXTENSIONS if cluster.random.random() < 0.75}
         # On disk:
         self.hard_state = HardState(meta.term, 0, meta.index)
         self.snapshot = Snapshot(meta)
@@ -62,6 +69,7 @@ class Server:
             max_uncommitted_bytes=pick([3, NO_LIMIT]),
             pre_vote=self.cluster.pre_vote,
             answers_commits=pick([True, False]),
+            commits_alone=EARLY_COMMITS in self.extensions and pick([True, False]),  # See begin().
             busy_rounds=pick([0, 2, NO_LIMIT]),
         )
         self.node = RaftNode(
@@ -71,7 +79,13 @@ class Server:
             meta.conf_state,
             meta.index,
         )
-        self.node.connect(take_snapshot=lambda _: self.state)
+        self.node.connect(
+            take_snapshot=lambda _: self.state, takes_early_commits=lambda member: self.shares(EARLY_COMMITS, member)
+        )
+
+    def shares(self, extension: str, member: int) -> bool:
+        """Whether both this member and another one have an extension. 0 stands for no member."""
+        return member != 0 and extension in self.extensions & self.cluster.servers[member].extensions
 
     def begin(self) -> None:
         """Take a Ready, start writing it, and send the messages that need not wait."""
@@ -79,6 +93,9 @@ class Server:
             self.working = self.node.ready()
             self.cluster.send(self.working.messages)
             self.cluster.observe(self)
+            if EARLY_COMMITS not in self.extensions:  # etcd applies entries while it writes them.
+                for entry in self.working.committed:
+                    self.cluster.check_entry(entry)
 
     def finish(self) -> None:
         """Complete the write to disk."""
@@ -164,10 +181,14 @@ class Cluster:
         if node.role is Role.LEADER and self.leaders.setdefault(node.term, server.number) != server.number:
             raise AssertionError(f"two leaders in term {node.term}")
 
-    def check_applied(self, entry: Entry, conf_state: ConfState) -> None:
-        """Check State Machine Safety (Raft §5.4.3): all servers apply the same entry and configuration at an index."""
+    def check_entry(self, entry: Entry) -> None:
+        """Check State Machine Safety (Raft §5.4.3): all servers apply the same entry at an index."""
         if self.log.setdefault(entry.index, entry) != entry:
             raise AssertionError(f"{entry} applied, and {self.log[entry.index]} elsewhere")
+
+    def check_applied(self, entry: Entry, conf_state: ConfState) -> None:
+        """Also check that all servers have the same configuration after the entry."""
+        self.check_entry(entry)
         if self.conf_states.setdefault(entry.index, conf_state) != conf_state:
             raise AssertionError(f"{conf_state} at {entry.index}, and {self.conf_states[entry.index]} elsewhere")
 
@@ -219,7 +240,8 @@ class Cluster:
                 self.cut = set(random.sample(sorted(self.servers), random.randrange(3)))
             case "refused":
                 for each in random.sample(list(self.servers.values()), random.randint(1, 5)):
-                    each.node.report_refused(node.leader or server.number)
+                    if each.shares(FAST_FAILOVER, refusing := node.leader or server.number):
+                        each.node.report_refused(refusing)
             case "campaign":
                 node.campaign()
             case "send deferred":
@@ -228,17 +250,17 @@ class Cluster:
                 node.report_clients(random.random() < 0.3)
             case kind:
                 try:
-                    self.request(kind, node, number)
+                    self.request(kind, server, number)
                 except ProposalDropped:
                     self.reads_begun.pop(number, None)
 
-    def request(self, kind: str, node: RaftNode, number: int) -> None:
-        target = self.random.choice(list(self.servers))
+    def request(self, kind: str, server: Server, number: int) -> None:
+        node, target = server.node, self.random.choice(list(self.servers))
         if kind == "propose":
-            node.propose([bytes([number % 255 + 1])])
+            node.propose([bytes([number % 255 + 1])], bound=server.shares(BOUND_PROPOSALS, node.leader))
         elif kind == "read":
             self.reads_begun[number] = max(self.log, default=0)
-            node.read_index(number.to_bytes(4, "big"), with_term=number % 4 > 0)
+            node.read_index(number.to_bytes(4, "big"), with_term=server.shares(FAST_READS, node.leader))
         elif kind == "transfer":
             node.transfer_leader(target)
         elif kind == "change" and node.role is Role.LEADER:
@@ -282,10 +304,20 @@ class Cluster:
 
 class ClusterTests(SynchronousTestCase):
     @slow
-    @examples(8)
+    @examples(24)
     @given(st.integers(0, 1 << 32), st.sampled_from([1, 3, 3, 5]), st.booleans())
     def test_promises_hold_under_faults(self, seed: int, size: int, pre_vote: bool) -> None:
         """Terms have one leader, histories agree, applied entries and reads are correct, and the cluster recovers."""
+        self.check_run(seed, size, pre_vote)
+
+    @slow
+    def test_early_commits_happen(self) -> None:
+        """A run notices if reads do not wait for an entry that a follower has applied early."""
+        with LACKING["early-commits-in-reads"](), self.assertRaisesRegex(self.failureException, "stale read"):
+            for seed in range(100):
+                self.check_run(seed, size=3, pre_vote=True)
+
+    def check_run(self, seed: int, size: int, pre_vote: bool) -> None:
         cluster = Cluster(seed, size, pre_vote)
         for number in range(STEPS):
             cluster.step(number)
@@ -299,4 +331,4 @@ class ClusterTests(SynchronousTestCase):
         for number in leader.node.configuration.members:
             self.assertEqual(cluster.servers[number].applied, expected)
         for read, index in cluster.reads_done:
-            self.assertGreaterEqual(index, cluster.reads_begun[read])
+            self.assertGreaterEqual(index, cluster.reads_begun[read], "stale read")
