@@ -18,7 +18,7 @@ TIER := $(TRIAL) -j 4
 TIMED_TESTS := $(patsubst %,tests/long/%.py,monitoring/test_alerts backups/test_bucket compat/test_etcdctl_check \
 	cluster/test_idle databases/test_lost_network discovery/test_outages discovery/test_services_outage databases/test_standby)
 # These need all CPU time, so they run one at a time.
-LOAD_TESTS := tests/long/cluster/test_busy_leader.py tests/long/tools/test_headline.py
+LOAD_TESTS := $(patsubst %,tests/long/%.py,cluster/test_busy_leader cluster/test_exhaustive tools/test_headline)
 UNTIMED_TESTS = $(filter-out $(TIMED_TESTS) $(LOAD_TESTS),$(shell find tests/long -name 'test_*.py' | sort))
 
 # For `make lock`. With UPGRADE=--upgrade-package=NAME, or an empty UPGRADE, the other packages keep their versions.
@@ -103,8 +103,9 @@ help: ## List the targets.
 
 ## More tests and checks
 
-test-slow: .venv/.dev ## Run the tests in memory that are marked as slow, and most of the simulation. Needs only Python.
+test-slow: .venv/.dev ## Run the tests in memory that are marked as slow, most of the simulation, and the exhaustive search of Raft. Needs only Python.
 	$(TRIAL) -j 3 tests.slow
+	@grep -h '^Raft, ' _trial_temp*/*/out.log | sort -u
 
 check-console: tools/console/node_modules ## Check style and types of the console's JavaScript. Needs Node.js and npm.
 	npm --prefix tools/console --silent run check

@@ -14,7 +14,7 @@ from twisted.trial.unittest import TestSuite
 
 T = TypeVar("T")
 
-IN_MEMORY = ("tests.simulation", "tests.unit")
+IN_MEMORY = ("tests.exhaustive", "tests.simulation", "tests.unit")
 _MARK = "is_marked_as_slow"
 
 
