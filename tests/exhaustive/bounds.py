@@ -7,7 +7,20 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
-from tests.exhaustive.events import Action, AddVoter, Campaign, Crash, Read, Receive, Remove, Transfer, Write, run
+from tests.exhaustive.events import (
+    Action,
+    AddVoter,
+    Campaign,
+    Crash,
+    LoseClients,
+    Read,
+    Receive,
+    Remove,
+    Transfer,
+    Unreachable,
+    Write,
+    run,
+)
 from tests.exhaustive.invariants import Fact, Sent
 from tests.exhaustive.member import Disk, Member
 from twistedkv.raft.messages import ConfState, Entry, HardState
@@ -35,6 +48,13 @@ FORKED = Start(  # Raft, figure 8 (b)
         3: Disk(HardState(term=3, vote=3, commit=1), (_FIRST, Entry(term=2, index=2, data=b""))),
     },
 )
+STALE_LOG = Start(
+    "Nobody leads. Members 2 and 3 have applied entry 2 of term 2. Member 1 has entries 2 and 3 of term 1 instead.",
+    {
+        1: Disk(HardState(term=2, vote=0, commit=1), tuple(Entry(1, index, b"") for index in (1, 2, 3))),
+        **dict.fromkeys((2, 3), Disk(HardState(term=2, vote=3, commit=2), (_FIRST, Entry(term=2, index=2, data=b"")))),
+    },
+)
 
 
 @dataclass(frozen=True)
@@ -45,7 +65,8 @@ class Bound:
     voters: int = 3
     learners: int = 0
     sides: tuple[tuple[int, ...], ...] = ()  # If there are any, only members on the same side reach each other.
-    pre_vote: bool = False  # It only prevents elections, so fewer orders are possible with it.
+    # Reduction: most bounds have no pre-vote, which only prevents elections. They hide faults in the pre-vote itself.
+    pre_vote: bool = False
     read_rounds: int = 2  # For each leader. Without a limit, each repetition of a request would begin another round.
 
     @cached_property
@@ -88,12 +109,16 @@ SMALL = {
     "reads-during-a-write": Bound({1: [Write(), Read()], 2: [Read()]}, slow=(1, 2, 3)),
     "reads-at-an-old-leader": Bound({1: [Read()], 2: [Read()], 3: [Campaign()]}),
     "read-at-a-new-leader": Bound({1: [Write()], 2: [Read()], 3: [Campaign()]}),
+    "two-reads-at-an-old-leader": Bound({1: [Read(), Read()], 3: [Campaign()]}),
+    "read-and-crash": Bound({1: [Write(), Crash()], 3: [Campaign(), Read()]}),
     "leader-crashes": Bound({1: [Write(), Crash()], 3: [Campaign()]}, slow=(1,)),
     "follower-crashes": Bound({1: [Write()], 2: [Crash()], 3: [Campaign()]}, slow=(2,)),
     "candidate-crashes": Bound({1: [Write()], 3: [Campaign(), Crash(), Campaign()]}, slow=(3,)),
     "voter-crashes": Bound({1: [Campaign()], 2: [Crash()], 3: [Campaign()]}, start=LEADERLESS),
     "leader-returns": Bound({1: [Write(), Campaign()], 3: [Campaign()]}),
     "figure-8": Bound({1: [Campaign(), Crash()], 3: [Campaign()]}, slow=(1,), start=FORKED, sides=((1, 2), (1, 3))),
+    "stale-log": Bound({1: [Campaign()], 3: [Campaign()]}, start=STALE_LOG),
+    "reports": Bound({1: [Write(), Read(), Unreachable(2)], 2: [LoseClients()]}, slow=(1,)),
     "five-voters": Bound({1: [Write()], 2: [Read()], 5: [Campaign()]}, voters=5, sides=((1, 2, 3), (3, 4, 5))),
     "transfer": Bound({1: [Write(), Read(), Transfer(3)]}),
     "pre-vote": Bound({1: [Write(), Crash(keeps_database=True)], 3: [Campaign()]}, pre_vote=True),
@@ -110,5 +135,6 @@ LARGE = {
     "figure-8-all-links": Bound({1: [Campaign(), Crash()], 3: [Campaign()]}, slow=(1,), start=FORKED),
     "five-voters-all-links": Bound({1: [Write()], 5: [Campaign()]}, voters=5),
     "promotion-and-write": Bound({1: [AddVoter(4), Write()], 3: [Campaign()]}, learners=1),
+    "removal-and-read": Bound({1: [Remove(2), Read()], 2: [Read()], 3: [Campaign()]}),
     "two-removals": Bound({1: [Remove(2), Remove(3), Write()], 3: [Campaign()]}),
 }

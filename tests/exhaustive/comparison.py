@@ -20,7 +20,7 @@ from twistedkv.raft.node import RaftNode
 from twistedkv.raft.progress import Progress
 
 # Reduction: of the states that differ only in these fields, the search follows the first one. That hides nothing as
-# long as these reasons hold, which test_search.py checks with random runs.
+# long as these reasons hold. For one bound, test_search.py checks that equal states take the same steps.
 IGNORED = {
     Leader: {"_election_elapsed"},  # It never reaches the election timeout.
     QuorumSelector: {"_rounds"},  # It never reaches the limit for a busy leader.

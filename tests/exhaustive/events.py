@@ -1,7 +1,10 @@
 """What can happen to a member.
 
 Messages, syncs and heartbeats are unlimited. An *action* happens at most as often as a bound lists it, at any time.
-The loss of a message needs no event: a message is lost if it has not arrived yet.
+A message is lost if it has not arrived yet, so that needs no event, unless its sender notices the loss.
+
+Reduction: a member does its work after each event, unless it waits for a slow disk. A real member can also collect
+several messages while its disk is idle. This hides faults that need such a batch.
 """
 
 from __future__ import annotations
@@ -113,6 +116,24 @@ class Read(Action):
         read = bytes([member.config.id, member.actions.count(Read())])
         member.node.read_index(read, with_term=True)
         member.facts.append(ReadBegan(read, self.after))
+
+
+@dataclass(frozen=True)
+class LoseClients(Action):
+    """The member reports that it has no clients, and so needs no early commit index."""
+
+    def act(self, member: Member) -> None:
+        member.node.report_clients(False)
+
+
+@dataclass(frozen=True)
+class Unreachable(LeaderAction):
+    """The leader notices that a message was lost."""
+
+    target: int
+
+    def act(self, member: Member) -> None:
+        member.node.report_unreachable(self.target)
 
 
 @dataclass(frozen=True)

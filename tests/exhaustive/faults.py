@@ -11,11 +11,12 @@ from twisted.python.monkey import MonkeyPatcher
 from tests.simulation import sabotage
 from twistedkv.raft import state
 from twistedkv.raft.leading.leader import Leader
+from twistedkv.raft.leading.readindex import ReadIndex
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import Entry, MessageType, Ready
 from twistedkv.raft.node import RaftNode
 
-_ready = RaftNode.ready
+_ready, _acknowledge = RaftNode.ready, ReadIndex.acknowledge
 
 
 def _of_any_term(method: Callable[..., Any]) -> Callable[..., Any]:
@@ -40,6 +41,14 @@ def _sync_only_entries(node: RaftNode) -> Ready:
     return node._taken
 
 
+def _acknowledge_all_rounds(reads: ReadIndex, sender: int, context: bytes, *voters: Any) -> Any:
+    return _acknowledge(reads, sender, context and reads.context, *voters)
+
+
+def _is_as_long(log: RaftLog, last_index: int, last_term: int) -> bool:
+    return (last_index, last_term) >= (log.last_index, log.last_term)
+
+
 _MORE = {
     name: partial(MonkeyPatcher, patch)
     for name, patch in {
@@ -48,6 +57,8 @@ _MORE = {
         "term-of-synced-entries": (RaftLog, "stable_to", _stable_even_if_replaced),
         "sync-before-vote-requests": (state, "_AFTER_SYNC", state._AFTER_SYNC - {MessageType.VOTE}),
         "sync-of-votes": (RaftNode, "ready", _sync_only_entries),
+        "terms-before-lengths": (RaftLog, "is_up_to_date", _is_as_long),
+        "numbers-of-read-rounds": (ReadIndex, "acknowledge", _acknowledge_all_rounds),
         "one-change-at-a-time": (Leader, "_may_change", lambda *_: True),
     }.items()
 }
@@ -72,6 +83,8 @@ FAULTS = {
     "term-of-synced-entries": Fault("leader-crashes", "changed", 11),
     "sync-before-vote-requests": Fault("candidate-crashes", "disappeared", 10),
     "sync-of-votes": Fault("voter-crashes", "two leaders", 7),
+    "terms-before-lengths": Fault("stale-log", "disappeared", 3),
+    "numbers-of-read-rounds": Fault("two-reads-at-an-old-leader", "stale", 9),
     "one-change-at-a-time": Fault("two-removals", "disappeared", 9),
 }
 LACKING = {safeguard: (sabotage.LACKING | _MORE)[safeguard] for safeguard in FAULTS}

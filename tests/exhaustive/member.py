@@ -63,7 +63,9 @@ class Member:
         in_memory = node.term, node.vote, node.role, node.configuration, self.entries
         as_leader = ()
         if self.leads:
-            as_leader = max(node.commit, node.early_commit), *(each.index for each in node._as_leader._reads._rounds)
+            reads = node._as_leader._reads
+            rounds = [(each.index, *each.requests) for each in reads._rounds]
+            as_leader = max(node.commit, node.early_commit), reads._number, *rounds
         return term, vote, self.disk.entries, *in_memory, as_leader, tuple(self.actions)
 
     @property

@@ -62,7 +62,7 @@ def _step(step: Step, steps: Steps) -> str:
             case ReadAnswered(_, index):
                 results.append(f"Its read gets index {index}.")
     if step.after.is_writing:
-        results.append("A write is unsynced.")
+        results.append("A sync is pending.")
     return " ".join([f"Member {step.after.id} {_event(step.event)}.", *dict.fromkeys(results)])
 
 
@@ -81,6 +81,10 @@ def _event(event: events.Event) -> str:
             return f"crashes, and restarts with its synced log and {'its' if keeps_database else 'an empty'} database"
         case events.Read(after):
             return f"begins a read after entry {after} was acknowledged"
+        case events.LoseClients():
+            return "has no more clients"
+        case events.Unreachable(target):
+            return f"notices that a message to {target} was lost"
         case events.Write():
             return "appends a write"
         case events.Transfer(target):

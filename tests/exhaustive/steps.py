@@ -19,7 +19,7 @@ from tests.exhaustive.member import Member
 
 Facts = int  # A set of facts, with one bit for each. A frozenset would take a hundred times the memory.
 _ALWAYS: Facts = 1  # This bit is in every set. It is the cause of the events that need no other.
-MAX_STATES = 200_000  # Of single members. They take about 4 GB of memory.
+MAX_STATES = 200_000  # Of single members. This limits the memory to a few gigabytes.
 
 
 class Unfinished(Exception):
@@ -110,9 +110,8 @@ class Steps:
             if len(self.states) >= MAX_STATES:
                 raise Unfinished(f"The members have more than {MAX_STATES:,} states.")
             if key not in self.states:
-                self.states[key] = State(
-                    member, pickled, self._outlines.setdefault(member.outline, len(self._outlines))
-                )
+                outline = self._outlines.setdefault(member.outline, len(self._outlines))
+                self.states[key] = State(member, pickled, outline)
             self._by_pickle[pickled] = self.states[key]
         return self._by_pickle[pickled]
 

@@ -15,7 +15,7 @@ from tests.exhaustive.faults import FAULTS, LACKING
 from tests.exhaustive.invariants import Applied, Sent
 from tests.exhaustive.member import Member
 from tests.exhaustive.report import check
-from tests.exhaustive.steps import Unfinished
+from tests.exhaustive.steps import State, Unfinished
 from tests.support.selection import slow
 from twistedkv.raft.follower import Follower
 
@@ -82,15 +82,32 @@ class SearchTests(SynchronousTestCase):
         self.assertRaises(Unfinished, check, _WRITE_AND_READ)
 
     def test_exception_is_a_violation(self):
-        bound, append = _WRITE, Follower._append
+        append = Follower._append
         self.patch(Follower, "_append", lambda self, message: 1 / 0 if message.commit > 1 else append(self, message))
-        result = check(bound)
+        result = check(_WRITE)
         self.assertIn("ZeroDivisionError", result.violation)
         self.assertEqual(len(result.trace), 2)
 
+    def test_violation_before_the_first_state(self):
+        self.patch(Follower, "_append", lambda *_: 1 / 0)
+        result = check(_WRITE)
+        self.assertIn("ZeroDivisionError", result.violation)
+        self.assertEqual(result.trace, ())
+
+    @slow
+    def test_equal_states_take_the_same_steps(self):
+        """No ignored field has an effect."""
+        known = check(Bound({1: [Write(), Read()], 2: [Campaign()]}, slow=(1,), voters=2)).search.steps
+        others = [(pickled, state) for pickled, state in known._by_pickle.items() if pickled != state.pickled]
+        self.assertGreater(len(others), 100)
+        for pickled, state in others:
+            equal = State(pickle.loads(pickled), pickled, state.outline)
+            taken = [step for step in known.possible(equal, state.tried) if step.facts or step.after is not state]
+            self.assertCountEqual(taken, state.steps)
+
     @slow
     def test_random_runs_stay_in_the_groups(self):
-        """The members of these runs are never replaced by equal ones, so this also checks the ignored fields."""
+        """These runs use neither the remembered steps nor the groups."""
         bound = Bound({1: [Write(), Read(), Crash()], 2: [Campaign()]}, slow=(1,), voters=2)
         search, random = check(bound).search, Random(0)
         known = search.steps

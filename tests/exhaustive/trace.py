@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from tests.exhaustive.steps import Facts, State, Step, Steps, Unfinished
 
-MAX_RUNS = 1_000_000  # About 1 GB of memory.
+MAX_RUNS = 1_000_000  # This limits the memory.
 
 
 class Trace(NamedTuple):
@@ -21,6 +21,8 @@ class Trace(NamedTuple):
 
 def shortest_trace(steps: Steps) -> Trace | None:
     """Returns None if no run violates an invariant."""
+    if violation := steps.violation(steps.first_facts, steps.first_facts):
+        return Trace((), violation)
     queue = deque([(steps.first_states, steps.first_facts, ())])
     reached: dict[tuple[State, ...], list[Facts]] = defaultdict(list)
     for _ in range(MAX_RUNS):
