@@ -32,7 +32,7 @@ from twistedkv.protocols.peer.identity import (
 from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.protocols.peer.msgappv2 import AppendDecoder, Decoder, Encoder, MessageDecoder, StreamKind
 from twistedkv.protocols.sockets.packetloss import PacketCounter
-from twistedkv.protocols.sockets.reasons import connection_reason
+from twistedkv.protocols.sockets.reasons import TIMED_OUT, connection_reason
 from twistedkv.raft.messages import APPEND, SNAPSHOT, Message, MessageType
 from twistedkv.scheduling.transitions import Transitions
 
@@ -252,7 +252,7 @@ class StreamReader:
     def tick(self, now_s: float) -> None:
         """Close the connection if the peer has been silent for too long."""
         if self._client is not None and now_s - self._heard_s >= READ_TIMEOUT_S:
-            self._report(f"no data for {READ_TIMEOUT_S:.0f} s")
+            self._report(TIMED_OUT if self._client.transport is None else f"no data for {READ_TIMEOUT_S:.0f} s")
             self._client.abort()
 
     # --- ConnectionListener ------------------------------------------------------------------------------------------

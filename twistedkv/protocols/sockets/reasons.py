@@ -9,11 +9,14 @@ from twisted.internet import error as tcp
 
 from twistedkv.errors import NO_RESPONSE, NOT_LISTENING
 
+TIMED_OUT: Final = "connection timed out"
+
 _REASONS: Final = (  # A subclass comes before its base class.
     (tcp.ConnectionRefusedError, NOT_LISTENING),
     (tcp.DNSLookupError, "the host name cannot be resolved"),
-    (tcp.TimeoutError, "connection timed out"),
-    (tcp.TCPTimedOutError, "connection timed out"),
+    (tcp.TimeoutError, TIMED_OUT),
+    (tcp.TCPTimedOutError, TIMED_OUT),
+    (tcp.ConnectingCancelledError, TIMED_OUT),  # A caller's timeout has ended the attempt before Twisted's.
     (tcp.ConnectionAborted, NO_RESPONSE),  # This side has given up waiting.
     (tcp.ConnectionDone, "the connection was closed"),
     (tcp.ConnectionLost, "the connection was lost"),

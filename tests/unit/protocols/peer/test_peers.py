@@ -10,6 +10,7 @@ from twisted.internet.address import IPv4Address
 from twisted.internet.error import NoRouteError
 from twisted.internet.interfaces import IReactorPluggableNameResolver
 from twisted.internet.protocol import ServerFactory
+from twisted.logger import capturedLogs
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import directlyProvides
@@ -28,6 +29,7 @@ from twistedkv.protocols.peer.peers import MAX_REMOTES
 from twistedkv.protocols.peer.pipeline import MAX_QUEUED
 from twistedkv.protocols.peer.site import MAX_SNAPSHOTS
 from twistedkv.protocols.peer.streams import MAX_WAITING, READ_TIMEOUT_S, loss_reason
+from twistedkv.protocols.sockets.reasons import TIMED_OUT
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.protocols.tls.revocation import INTERVAL_S
@@ -138,6 +140,15 @@ class StreamTests(NetworkCase):
         self.network.run(2)
         self.assertEqual(self.network.observers[1].active, {(2, kind) for kind in StreamKind})
         self.assertGreater(READ_TIMEOUT_S, 4)
+
+    def test_timeout_of_a_connection_is_logged_once(self) -> None:
+        """While a firewall drops a peer's packets, each stream has one warning, which names the cause."""
+        with capturedLogs() as events:
+            self.one.set_peer(2, [self.network.url(2)])
+            self.network.reactor.pump([0.1] * 300)  # No attempt to connect gets an answer.
+        self.network.reactor.tcpClients.clear()
+        warnings = [(event["kind"], event["text"]) for event in events if "kind" in event]
+        self.assertCountEqual(warnings, [(kind.value, TIMED_OUT) for kind in StreamKind])
 
     def test_lost_streams_come_back(self) -> None:
         """After connections are lost, Raft is notified and the streams are open again within a second."""

@@ -3,6 +3,7 @@
 import errno
 
 from twisted.internet import error
+from twisted.internet.address import IPv4Address
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.protocols.sockets.reasons import connection_reason
@@ -16,6 +17,7 @@ class ReasonTests(SynchronousTestCase):
             (error.getConnectError((errno.ENETUNREACH, "Network is unreachable")), "^Network is unreachable$"),
             (error.getConnectError((errno.EHOSTUNREACH, "No route to host")), "^No route to host$"),
             (error.TimeoutError(), "timed out$"),
+            (error.ConnectingCancelledError(IPv4Address("TCP", "10.0.0.2", 2380)), "timed out$"),
             (error.DNSLookupError("b"), "resolved$"),
             (error.ConnectionLost(), "lost$"),
             (error.ConnectError(string="no address"), "^no address$"),
