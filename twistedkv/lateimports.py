@@ -35,7 +35,7 @@ LATE_IMPORTS: Final = {
     ".cli.files": ".files.private",
     ".cli.keyspace.listing": ".cli.admin.whoami .console.permissions",
     ".cli.kv.lease": ".client.concurrency.lease",
-    ".cli.local": ".cli.manual.pages",
+    ".cli.local": ".cli.manual.pages .cli.manual.search",
     ".cli.main": ".config.redaction traceback",
     ".cli.manual.pages": ".cli.manual.formatting",
     ".cli.services.serve": ".agent.dns.service",

@@ -26,11 +26,12 @@ def version() -> None:
 
 
 @click.command("help", cls=Command)
-@click.argument("names", nargs=-1, metavar="[COMMAND|PAGE] [WORD]...")
+@click.argument("names", nargs=-1, metavar="[COMMAND|PAGE|MESSAGE] [WORD]...")
 def show_help(names: tuple[str, ...]) -> None:
     """Show the help of a command, or a page of the manual.
 
-    WORDs name a subcommand, or select the section whose title contains them. Without arguments, lists all commands and
+    WORDs name a subcommand, or select the section of a page that has them in its title or its text. An error MESSAGE,
+    or any other text of several words, is looked up in the whole manual. Without arguments, lists all commands and
     pages.
 
     \b
@@ -38,19 +39,21 @@ def show_help(names: tuple[str, ...]) -> None:
       tkv help snapshot save
       tkv help tutorial
       tkv help clustering quorum
+      tkv help 'space exceeded'
     """
-    from twistedkv.cli.manual import pages
+    from twistedkv.cli.manual import pages, search
 
     if names and (name := pages.page_name(names[0])):
-        section, *others = pages.find_sections(name, names[1:])
-        pages.print_section(section)
-        if others:
-            click.echo(f"Other sections with these words: {'; '.join(section.title for section in others)}", err=True)
+        search.show_in_page(name, names[1:])
         return
     context = click.get_current_context().find_root()
-    for typed in names:
+    for number, typed in enumerate(names):
         if isinstance(context.command, click.Group):
-            name, command, _ = context.command.resolve_command(context, [typed])
+            try:
+                name, command, _ = context.command.resolve_command(context, [typed])
+            except click.UsageError as error:
+                search.show_instead_of_command(names, number, error)
+                return
             if command is not None:  # Otherwise resolve_command() has raised an error.
                 context = click.Context(command, info_name=name, parent=context)
     if names:
@@ -59,7 +62,8 @@ def show_help(names: tuple[str, ...]) -> None:
     formatter = context.make_formatter()
     with formatter.section("Pages of the manual"):
         formatter.write_dl([(page, pages.sections(page)[0].title) for page in pages.pages()])
-    pages.print_or_page(f"{context.get_help()}\n\n{formatter.getvalue()}\nRead one with `tkv help PAGE [WORD]...`.\n")
+    hint = "Read one with `tkv help PAGE [WORD]...`, or look up an error with `tkv help 'MESSAGE'`."
+    pages.print_or_page(f"{context.get_help()}\n\n{formatter.getvalue()}\n{hint}\n")
 
 
 @click.command(cls=Command)

@@ -15,6 +15,7 @@ from tests.support.selection import slow
 from twistedkv.cli.main import COMMANDS, main
 from twistedkv.cli.manual import pages
 from twistedkv.cli.manual.formatting import formatted
+from twistedkv.cli.manual.search import search
 from twistedkv.cli.options import GLOBAL_OPTIONS
 
 _POINTER = re.compile(r"tkv help ([a-z][\w/-]*(?: [a-z][\w-]*)*)")
@@ -67,6 +68,46 @@ class HelpTests(SynchronousTestCase):
     def test_unknown_section(self):
         """The error lists the sections."""
         self.assertIn("Compaction", self.output("help", "concepts", "unicorns", status=2))
+
+    def test_error_message(self):
+        """A part of a message finds its section, and so does a line that has it, in any case and with any quotes."""
+        section = self.output("help", "troubleshooting", "the-database-is-full")
+        for words in (
+            ["space exceeded"],
+            ["Space", "Exceeded"],
+            ["troubleshooting", "space exceeded"],
+            ['rpc error: code = ResourceExhausted desc = "etcdserver: mvcc: database space exceeded"'],
+        ):
+            self.assertTrue(self.output("help", *words).startswith(section), words)
+
+    def test_message_that_begins_with_a_command(self):
+        section = self.output("help", "troubleshooting", "a-member-cannot-rejoin")
+        message = "member 8e9e has already been bootstrapped"
+        self.assertTrue(self.output("help", *message.split()).startswith(section))
+
+    @slow
+    def test_each_message_finds_its_section(self):
+        """This also holds with text in place of the ellipses."""
+        checked = 0
+        for section in pages.sections("troubleshooting"):
+            if section.text.startswith("### "):
+                for message in "".join(re.findall(r"(?s)```text\n(.*?)```", section.text)).splitlines():
+                    self.assertEqual(search(f"Error: {message.replace('…', '/a/b 17')}")[0].title, section.title)
+                    checked += 1
+        self.assertGreater(checked, 50)
+
+    def test_other_text(self):
+        """Text that is no message is found in the innermost section that has it, and the others are named."""
+        self.assertEqual([part.title for part in search("no_root_squash")], ["Production setup"])
+        self.assertEqual([part.title for part in search("option redispatch", "clustering")], ["Thousands of clients"])
+        self.assertIn("\n  tkv help production recover-from-quorum-loss\n", self.output("help", "quorum", "loss"))
+
+    def test_unknown_command(self):
+        """One unknown word is an error, which names the sections that have it. So is text that the manual lacks."""
+        self.assertIn("tkv help concepts members-and-quorum", self.output("help", "quorum", status=2))
+        self.assertIn("'member list'", self.output("help", "members", status=2))
+        for words in (["member", "delete"], ["purple unicorns"], ["… …"], [""]):
+            self.output("help", *words, status=2)
 
     def test_comments_in_code_are_no_headings(self):
         titles = [each.title for name in pages.pages() for each in pages.sections(name) if each.text.startswith("# ")]

@@ -34,6 +34,11 @@ class ManualSection(NamedTuple):
     title: str
     text: str
 
+    @property
+    def command(self) -> str:
+        """The command that shows it."""
+        return f"tkv help {self.page}" + ("" if self.text.startswith("# ") else f" {_anchor(self.title)}")
+
 
 @cache
 def pages() -> dict[str, Path]:
@@ -74,19 +79,26 @@ def find_sections(name: str, words: Sequence[str]) -> list[ManualSection]:
         click.UsageError: there is none.
     """
     whole, *parts = sections(name)
-    wanted = _words(" ".join(words))
-    if not wanted:
+    wanted = " ".join(words)
+    if not words_of(wanted):
         return [whole]
-
-    def has_words(section: ManualSection) -> bool:
-        title = _words(section.title)
-        return all(any(title_word.startswith(word) for title_word in title) for word in wanted)
-
-    matching = [part for part in parts if [_anchor(part.title)] == list(words)] or list(filter(has_words, parts))
+    matching = [part for part in parts if _anchor(part.title) == wanted]
+    matching = matching or [part for part in parts if has_title(part, wanted)]
     if not matching:
-        titles = "; ".join(part.title for part in parts)
-        raise click.UsageError(f"The page {name!r} has no section {' '.join(words)!r}. It has these: {titles}.")
+        titles = "".join(f"\n  {part.title}" for part in parts)
+        raise click.UsageError(f"The page {name!r} has no section {wanted!r}. It has these:{titles}")
     return sorted(matching, key=lambda part: len(part.title))
+
+
+def has_title(section: ManualSection, text: str) -> bool:
+    """Whether each word of ``text`` begins a word of the section's title."""
+    title = words_of(section.title)
+    return all(any(title_word.startswith(word) for title_word in title) for word in words_of(text))
+
+
+def words_of(text: str) -> list[str]:
+    """The words in lower case, without apostrophes."""
+    return re.findall(r"\w+", re.sub("['\N{RIGHT SINGLE QUOTATION MARK}]", "", text.lower()))
 
 
 def print_section(section: ManualSection) -> None:
@@ -113,10 +125,6 @@ def print_or_page(lines: str) -> None:
 def _name_of_file(path: str) -> str:
     name = path.removesuffix(".md")
     return _RENAMED.get(name, name)
-
-
-def _words(text: str) -> set[str]:
-    return set(re.findall(r"\w+", text.lower().replace("'", "")))
 
 
 def _anchor(title: str) -> str:
