@@ -229,6 +229,10 @@ bench-features: .venv/.dev
 	$(HEADLINE) --tables=saturated --seconds=10 --baseline=twistedkv --candidate=shipping
 	$(PY) -m bench.instructions --features
 
+bench-compiled: .venv/.dev
+	$(PY) -m tools.compiling copy
+	$(HEADLINE) --tables=follower --baseline=twistedkv --candidate=compiled
+
 bench-storages: .venv/.dev
 	$(HEADLINE) --tables=storages --seconds=2 --pairs=3 --baseline=kine
 
@@ -248,7 +252,7 @@ bench-ten-million: .venv/.dev
 	$(PY) -m bench.large --rows=ten-million --size=1 --results=build/ten-million.jsonl
 
 bench-bulk: .venv/.dev etcd
-	$(PY) -m bench.large --rows=snapshot,hash,compaction,delete,v2-delete --servers=etcd,sqlite --size=1 --results=build/bulk.jsonl
+	$(PY) -m bench.large --rows=snapshot,hash,compaction,delete,v2-delete,catch-up --servers=etcd,sqlite --size=1 --results=build/bulk.jsonl
 
 bench-large: .venv/.dev etcd
 	$(PY) -m bench.large

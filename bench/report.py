@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import platform
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from importlib import metadata
+from pathlib import Path
 
 from bench.load import Result
 from tests import ROOT
@@ -69,8 +71,14 @@ def machine() -> str:
     after = "after " if "\n## Unreleased\n" in (ROOT / "CHANGELOG.md").read_text(encoding="utf-8") else ""
     return (
         f"etcd {V3_7}, twistedkv {after}{described_version()}, Python {platform.python_version()}, "
-        f"Twisted {metadata.version('twisted')}; {os.cpu_count()} cores, {memory:.0f} GiB"
+        f"Twisted {metadata.version('twisted')}; {os.cpu_count()} cores of {_processor()}, {memory:.0f} GiB"
     )
+
+
+def _processor() -> str:
+    """The name of the CPU. Linux has none for most ARM processors."""
+    found = re.search(r"(?m)^model name\s*: (.+)", Path("/proc/cpuinfo").read_text())
+    return found[1] if found else platform.machine()
 
 
 def _ratio(servers: Mapping[str, Figures]) -> float:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import base64
+import os
 import secrets
+import subprocess
+import sys
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -18,6 +21,7 @@ from bench.etcd import TwoPortEtcdProcess
 from bench.headline.delays import delay_packets, delay_syncs
 from bench.headline.generators import KEY, VALUE, LoadFailed
 from bench.kine import KineProcess
+from tests import ROOT
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.released.program import PROCESSES
 from tests.support.security.pki import ensure_certificates
@@ -28,6 +32,7 @@ from twistedkv.pb import auth_pb2, rpc_pb2
 from twistedkv.protocols.tls.issued import CLIENT_NAME
 
 _QUOTA: Final = f"--quota-backend-bytes={8 << 30}"
+_BUSY_LOOP: Final = "import os\nwhile os.getppid() == {}: sum(range(100_000))"  # It ends with the benchmark.
 
 Option = Callable[[Path], str]  # may create files in the directory that it gets
 
@@ -43,6 +48,18 @@ def _shipping(directory: Path) -> str:
     path = directory / "backups"
     path.mkdir()
     return f"--backup-dir={path}"
+
+
+class CompiledProcess(TwistedkvProcess):
+    """twistedkv from the copy that ``python -m tools.compiling copy`` makes."""
+
+    def wait_until_ready(self) -> None:
+        super().wait_until_ready()
+        if "(compiled)" not in self.log_since():
+            raise LoadFailed("the member is not compiled; run `make bench-compiled`")
+
+    def _environment(self) -> dict[str, str]:
+        return {**super()._environment(), "PYTHONPATH": f"{ROOT / 'build/compiled'}:{ROOT / 'tap'}"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +79,7 @@ SERVERS: Final = {
         Server("twistedkv", TwistedkvProcess),
         Server("encryption", TwistedkvProcess, (_encryption,)),
         Server("shipping", TwistedkvProcess, (_shipping,)),
+        Server("compiled", CompiledProcess),
         KINE,
         *(Server(release, kind) for release, kind in PROCESSES.items()),
     )
@@ -77,6 +95,7 @@ class Setup:
     is_production: bool = False  # Clients are a user without the role root, and twistedkv has encryption and backups.
     round_trip_ms: float = 0  # With more than 0, each member has a machine, so the process needs a network of its own.
     sync_ms: float = 0  # on those machines; 0: that of the real disk
+    busy_processes: int = 0  # They compete for the cores with the members and the load generator.
 
 
 class Cluster(ClusterOfProcesses):
@@ -144,13 +163,14 @@ class Cluster(ClusterOfProcesses):
 @contextmanager
 def started_cluster(setup: Setup, server: Server) -> Iterator[Cluster]:
     """A new cluster, which is removed afterwards."""
-    with tempfile.TemporaryDirectory() as scratch:
+    with tempfile.TemporaryDirectory() as scratch, ExitStack() as stack:
         cluster = Cluster(Path(scratch), setup, server)
-        try:
-            cluster.start()
-            yield cluster
-        finally:
-            cluster.kill_all()
+        stack.callback(cluster.kill_all)
+        cluster.start()
+        for _ in range(setup.busy_processes):
+            busy = stack.enter_context(subprocess.Popen([sys.executable, "-c", _BUSY_LOOP.format(os.getpid())]))
+            stack.callback(busy.kill)
+        yield cluster
 
 
 def put(member: ServerProcess) -> int:

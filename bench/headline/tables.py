@@ -50,6 +50,7 @@ _SINGLE: Final = Setup(members=1)
 _THREE: Final = Setup(members=3)
 _OPEN: Final = Setup(members=3, demands_certificate=False)  # h2load has no client certificate.
 _LOCAL: Final = Setup(members=3, is_production=True)
+_BUSY: Final = replace(_LOCAL, busy_processes=2)
 _NEAR: Final = replace(_LOCAL, round_trip_ms=2)
 _ZONES: Final = replace(_NEAR, sync_ms=3)
 _DISTANT: Final = replace(_LOCAL, round_trip_ms=20)
@@ -119,6 +120,12 @@ TABLES: Final = {
             for count in (50, 1)
             for method in Method
         },
+        _RATE,
+        _COSTS,
+    ),
+    "busy": Table(
+        "Through a follower, beside two busy processes",
+        {f"Put, {_clients(count)}": LoadTest(_BUSY, Load(Method.PUT, count), at_follower=True) for count in (50, 1)},
         _RATE,
         _COSTS,
     ),
@@ -220,7 +227,7 @@ TABLES: Final = {
         parts=tuple(LOADS),
     ),
 }
-DEFAULT_TABLES: Final = ("reads", "outage", "errors", "zones", "writes", "follower", "single")
+DEFAULT_TABLES: Final = ("reads", "outage", "errors", "zones", "writes", "follower", "busy", "single")
 
 # The rows of README's chart. All have three members with mutual TLS and a user.
 SUMMARY: Final = (
@@ -231,4 +238,5 @@ SUMMARY: Final = (
     TABLES["zones"],
     TABLES["writes"].only("Members 20 ms apart"),
     TABLES["follower"].only("Put, 50 clients", "Range, 50 clients", "Put, 1 client"),
+    TABLES["busy"].only("Put, 1 client"),
 )

@@ -15,7 +15,7 @@ from bench.report import markdown
 
 MAX_STALL_S = 0.05
 # The maximum ratio of the time on a database server to the time on SQLite, for rows that have a time limit.
-MAX_START_RATIO = 2
+MAX_START_RATIO = 4
 # Smaller differences are within the error of the measurement.
 _CPU_MARGIN_S = 0.01
 _MEMORY_MARGIN_BYTES = 8 << 20

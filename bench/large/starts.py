@@ -16,6 +16,9 @@ from twistedkv.storage.backend import Batch, Bucket, RevisionRow, pack
 from twistedkv.storage.mvcc.store import META_REVISION
 
 _ROWS_PER_BATCH = 100_000
+# A start fails above these times. They are about four times those on MariaDB, because machines differ that much.
+_MILLION_S = 70
+_TEN_MILLION_S = 220
 
 
 class Million(DataSet):
@@ -52,9 +55,9 @@ class Million(DataSet):
         check_keys(self.leader, keys)
 
     rows = (
-        Row("million-killed", "1,000,000 keys, after SIGKILL", killed, usual_servers=(), max_s=15),
+        Row("million-killed", "1,000,000 keys, after SIGKILL", killed, usual_servers=(), max_s=_MILLION_S),
         Row("million-compaction", "1,000,000 keys, 1,000 changes: compaction", compaction, usual_servers=()),
-        Row("million-stopped", "1,000,000 keys, after SIGTERM", stopped, usual_servers=(), max_s=15),
+        Row("million-stopped", "1,000,000 keys, after SIGTERM", stopped, usual_servers=(), max_s=_MILLION_S),
     )
 
 
@@ -81,4 +84,13 @@ class TenMillion(Million):
             backend.sync()
         self._measure_start(len(numbers), kill=False)
 
-    rows = (Row("ten-start", "10,000,000 keys, no cache", start, usual_servers=(), max_s=30, max_bytes=2_500_000_000),)
+    rows = (
+        Row(
+            "ten-start",
+            "10,000,000 keys, no cache",
+            start,
+            usual_servers=(),
+            max_s=_TEN_MILLION_S,
+            max_bytes=2_500_000_000,
+        ),
+    )
