@@ -57,6 +57,7 @@ nav:
       - Troubleshooting: docs/troubleshooting.md
   - Reference:
       - Commands: docs/reference/commands.md
+      - Encodings: docs/reference/encodings.md
       - Server options: docs/configuration.md
       - Python API: docs/reference/python.md
       - Typed settings: docs/reference/typed-settings.md

@@ -6,6 +6,7 @@ that looks like a new checkout, with the variables that earlier blocks have expo
 left running as soon as they serve. What the text before a block asks the reader to do is done, too:
 
 - *with Ctrl-C*, or *Ctrl-C stops*, stops the servers from above.
+- *until you press Ctrl-C*, before a ``console`` fence, leaves its command running once it has printed the output.
 - *as `NAME`*, before a fence in another language, saves it in a file.
 - `` `name=b address=10.0.0.2` `` means that the block also runs with this line in place of its first one.
 
@@ -43,6 +44,7 @@ _EXCLUDED: Final = re.compile(r"<!-- not run: (.+?) -->\s*\Z", re.DOTALL)
 _FILE_NAME: Final = re.compile(r"\bas\s+`([\w.-]+)`")
 _OTHER_MEMBER: Final = re.compile(r"`(name=\w+ address=[\d.]+)`")
 _STOP: Final = re.compile(r"with\s+Ctrl-C|Ctrl-C\s+stops")
+_KEEPS_RUNNING: Final = re.compile(r"until\s+you\s+press\s+Ctrl-C")
 _COMMAND: Final = re.compile(r"(\S*/)?(tkv|twistedkv\w*|twistd|pip|make) ")
 _SERVES: Final = re.compile(
     r"ready to serve client requests|ready to receive web requests|serving (DNS|HTTP) on|^(Press )?Ctrl-C", re.MULTILINE
@@ -152,7 +154,12 @@ class DocumentationCase(ServerCase):
         for process, log in running:
 
             def is_done(process: subprocess.Popen[bytes] = process, log: Path = log) -> bool:
-                return process.poll() is not None or _SERVES.search(log.read_text()) is not None
+                if process.poll() is not None:
+                    return True
+                output = log.read_text()
+                if block.output and _KEEPS_RUNNING.search(block.before):
+                    return self._is_shown(output, block.output)
+                return _SERVES.search(output) is not None
 
             until(f"the commands end or serve: {block.script}", is_done, HANG_S)
             output = log.read_text()
@@ -160,9 +167,14 @@ class DocumentationCase(ServerCase):
                 continue
             self.assertEqual(process.returncode, 0, f"{block.script}\n{output}")
             if block.output is not None:
-                shown = self.localized(block.output)
-                pattern = " *\n".join(re.escape(line).replace("…", ".*") for line in shown.split("\n"))
-                self.assertTrue(re.fullmatch(pattern, output), f"{block.script}printed {output!r}, not {shown!r}")
+                message = f"{block.script}printed {output!r}, not {self.localized(block.output)!r}"
+                self.assertTrue(self._is_shown(output, block.output), message)
+
+    def _is_shown(self, output: str, shown: str) -> bool:
+        """Whether commands have printed what the page shows."""
+        lines = self.localized(shown).split("\n")
+        pattern = " *\n".join(re.escape(line).replace("…", ".*") for line in lines)
+        return re.fullmatch(pattern, output) is not None
 
     def stop_servers(self) -> None:
         """Press Ctrl-C in each terminal in which a server runs."""
