@@ -60,6 +60,7 @@ nav:
       - Encodings: docs/reference/encodings.md
       - Server options: docs/configuration.md
       - Python API: docs/reference/python.md
+      - Locks in threads and tasks: docs/reference/locks.md
       - Typed settings: docs/reference/typed-settings.md
       - HTTP endpoints: docs/reference/http.md
       - Service discovery in detail: docs/reference/discovery.md

@@ -84,6 +84,22 @@ class ExampleTests(SynchronousTestCase):
             names["kv"].channel.timeout_s = HANG_S  # this machine may be busy
         await names["kv"].close()
 
+    def test_locks(self) -> None:
+        """The examples form one program. Only the release of another thread's block logs a warning."""
+        program = "\n".join(python_examples("reference/locks.md"))
+        with testing.server() as member:
+            done = subprocess.run(
+                [sys.executable, "-c", program],
+                env={**os.environ, **variables_for(member)},
+                capture_output=True,
+                text=True,
+                timeout=HANG_S,
+                check=False,
+            )
+            self.assertEqual((done.returncode, done.stdout.splitlines()), (0, announced(program)), done.stderr)
+            self.assertEqual(len(done.stderr.splitlines()), 1, done.stderr)
+            self.assertEqual(member.client().get_text("shipped"), "yes")
+
     def test_testing(self) -> None:
         """The program prints what its comment claims, and the tests on the page and in the examples pass."""
         visits, crash, session, options, program = python_examples("testing.md")

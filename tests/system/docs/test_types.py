@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import ROOT
 from tests.support.manual.documentation import blocks
 from tests.support.manual.examplefiles import EXAMPLES
-from tests.system.docs.examples import PROGRAM
+from tests.system.docs.examples import PROGRAM, python_examples
 
 # The libraries in the last section have no annotations, or too few.
 _CONFIG: Final = f"""
@@ -97,7 +97,7 @@ def _client_page(examples: list[str]) -> list[str]:
 
 def _modules() -> dict[str, str]:
     """The source of each example, by the name of a module."""
-    modules = {"ordinary_use": _ORDINARY_USE}
+    modules = {"ordinary_use": _ORDINARY_USE, "locks_md": "\n".join(python_examples("reference/locks.md"))}
     for page in [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]:
         if page.name == _EXCERPTS:
             continue
