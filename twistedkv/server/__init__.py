@@ -27,6 +27,7 @@ The cluster:
 
 - :mod:`.bootstrap` creates or joins a cluster at a member's first start.
 - :mod:`.membership` adds, promotes, updates and removes members, and transfers leadership.
+- :mod:`.leadership` replaces a slow leader with a voter that is clearly better.
 - :mod:`.versions` decides which version to report, and what members of other releases must not be sent.
 - :mod:`.peersite` sends and answers the HTTP requests between members, other than those of Raft.
 
