@@ -277,7 +277,7 @@ def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) 
     )
 
 
-@snapshot.command(example="snapshot restore backup.db --data-dir data --bump-revision 1000000000 --mark-compacted")
+@snapshot.command()
 @exact_arguments("FILE", "snapshot restore requires exactly one argument")
 @_restore_point_options
 @click.option(
@@ -355,6 +355,12 @@ def restore(
     time, CAs or revocations reject each other. A new --initial-cluster-token keeps the old members out. Without --ca, a
     restore from a file does not revoke their keys. Revocations made in a cluster that was restored from this one also
     apply if its backups are in the same location; with several members, that requires --none-started.
+
+    \b
+    Examples:
+      tkv snapshot restore backup.db --data-dir data --bump-revision 1000000000 --mark-compacted
+      tkv snapshot restore backups --at "10 minutes ago" --ca saved-pki --bump-revision 1000000000 --mark-compacted
+      tkv snapshot restore s3://backups/kv --encryption-key-file keys --bump-revision 1000000000 --mark-compacted
     """
     if mark_compacted != bool(bump_revision):
         raise CommandError("--mark-compacted required if --bump-revision > 0", ExitStatus.BAD_ARGUMENTS)
