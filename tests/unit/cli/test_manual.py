@@ -56,6 +56,10 @@ class HelpTests(SynchronousTestCase):
         self.assertEqual(self.output("help", "concepts", "lease"), self.output("help", "concepts", "leases"))
         self.assertIn("Point-in-time recovery", self.output("help", "backup", "recov").splitlines()[-1])
 
+    def test_version(self):
+        for version in ("1.0", "1.1", "1.4"):
+            self.assertTrue(self.output("help", "upgrading", version).startswith(f"### From {version}\n"))
+
     def test_page_with_the_name_of_a_command(self):
         """The command keeps its name, and the page has another one, also in links to it."""
         self.assertEqual(self.output("help", "cluster"), self.output("cluster", "--help"))

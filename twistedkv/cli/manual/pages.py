@@ -97,8 +97,8 @@ def has_title(section: ManualSection, text: str) -> bool:
 
 
 def words_of(text: str) -> list[str]:
-    """The words in lower case, without apostrophes."""
-    return re.findall(r"\w+", re.sub("['\N{RIGHT SINGLE QUOTATION MARK}]", "", text.lower()))
+    """The words in lower case, without apostrophes. A version such as 1.4 is one word."""
+    return re.findall(r"\w+(?:\.\d+)*", re.sub("['\N{RIGHT SINGLE QUOTATION MARK}]", "", text.lower()))
 
 
 def print_section(section: ManualSection) -> None:
