@@ -7,70 +7,17 @@ from base64 import b64encode
 from datetime import UTC, datetime, timedelta
 
 from tests.support.manual.documentation import blocks, section
+from tests.support.manual.productionpage import ProductionCase
 from tests.support.programs import require
 from tests.support.servers.launchers.cluster import until
-from tests.support.servers.launchers.hosts import TIMEOUT_S, TKV, HostsCase
-from tests.support.servers.launchers.processes import ServerFailed
+from tests.support.servers.launchers.hosts import TIMEOUT_S, TKV
 
 SECRET = "a-value-that-must-stay-secret"
 PASSWORD = "a-password-that-must-stay-secret"
 KEY = "/etc/twistedkv.d/encryption.key"
 
 
-class ProductionPageTests(HostsCase):
-    def setUp(self):
-        super().setUp()
-        self.commands = []
-        self.printed = ""  # the last command that the product has told the reader to run
-        self.waiting = None  # a command that ends only after the next one
-        self.a = self.host("a")
-
-    def follow(self, heading, *, page="production.md", only=slice(None), **replacements):
-        """Run the blocks of a section, each on the machine that its first line names. Returns the last output."""
-        for block in list(blocks(section(page, heading)))[only]:
-            script = block.script.replace("\\\n", "")
-            for old, new in replacements.items():
-                script = re.sub(rf"\b{old}\b", new, script)
-            first, *commands = script.splitlines()
-            host = self.host(re.fullmatch(r"# On (?:the )?(\w+).*", first)[1])
-            for command in commands:
-                output = self.type(host, command)
-        return output
-
-    def type(self, host, command):
-        self.commands.append(command)
-        if command.endswith("tkv1…"):
-            self.assertTrue(self.printed.startswith(command.removesuffix("…")), self.printed)
-            command = self.printed
-        if copy := re.fullmatch(r"(.*) \| ssh (\w+) (.*)", command):
-            return self.host(copy[2]).run(copy[3], host.run(copy[1]))
-        if " member replace " in command:
-            self.waiting = host.start(command)
-            output = next(line for line in self.waiting.stdout if "tkv1" in line)
-        else:
-            output = host.run(command)
-        for line in output.splitlines():
-            if "tkv1" in line:
-                self.printed = line
-        if " snapshot restore " in command:
-            self.assertIn(f"sudo {TKV} setup --name=e --address=10.0.0.5 --backup-dir=/mnt/backups", output)
-        if " member invite " in command:
-            self.assertIn(
-                re.sub(r"ssh \w+", "ssh HOST", self.commands[-2]), output
-            )  # it also says how to copy the directory
-        return output
-
-    def assert_healthy(self, *expected):
-        """Doctor has only the expected warnings, once the newest member has finished encrypting its database."""
-
-        def has_no_other_warning():
-            warnings = re.findall(r"(?m)^warning.*", self.a.run("sudo tkv doctor --production"))
-            if others := [line for line in warnings if not any(text in line for text in expected)]:
-                raise ServerFailed(others)
-            return True
-
-        until("doctor finds nothing", has_no_other_warning, TIMEOUT_S)
-
+class ProductionPageTests(ProductionCase):
     def files_with(self, text):
         directories = [self.backups, *(host.disk for host in self.hosts.values())]
         files = [path for top in directories for path in top.rglob("*") if path.is_file() and not path.is_symlink()]
@@ -79,9 +26,7 @@ class ProductionPageTests(HostsCase):
 
     def test_guide(self):
         require("etcdctl", package="etcd-client")
-        self.follow("Start the first member")
-        self.follow("Add two members", only=slice(2))
-        self.follow("Add two members", b="c")
+        self.form_cluster()
         self.assertLessEqual(len(self.commands), 8)
         self.assert_healthy()
 
