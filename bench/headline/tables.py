@@ -152,7 +152,7 @@ TABLES: Final = {
     ),
     "restart": Table(
         "Rolling restart, a lease of 10 s for each client",
-        {f"{count:,} clients": RollingRestart(_LOCAL, count) for count in (1500, 3000, 6000)},
+        {f"{count:,} clients": RollingRestart(_LOCAL, count) for count in (1500, 3000)},
         Column("lost leases", lambda restart: restart.lost_leases, ",d"),
         (Column("share of a core at rest", lambda restart: restart.share_at_rest, ".0%"),),
     ),
