@@ -26,8 +26,12 @@ from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
 SECONDS: Final = 10.0
-MAX_SLOWDOWN: Final = 2.0  # An attack may multiply the 99th percentile of the latency by this factor.
+MAX_DELAY_MS: Final = 20  # An attack may add this to the 99th percentile of the latency.
 MAX_MEMORY: Final = 256 << 20
+# This attack sends valid reads, which the member lets wait, up to the limits in docs/limits.md.
+UNREAD: Final = "answers that are never read"
+MAX_UNREAD_DELAY_MS: Final = 250
+MAX_UNREAD_MEMORY: Final = (512 + 128 + 256) << 20  # for open requests, waiting reads and unread responses
 
 _PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _DATA, _HEADERS, _RST, _SETTINGS, _PING, _WINDOW_UPDATE, _CONTINUATION = 0, 1, 3, 4, 6, 8, 9
@@ -42,6 +46,11 @@ Attack = Callable[[tuple[str, int], float], None]
 
 def _pause(seconds: float) -> None:
     time.sleep(seconds)  # noqa: TID251 - sets the pace of an attack, nothing waits for it
+
+
+def _connect(address: tuple[str, int], timeout_s: float) -> socket.socket:
+    """Connect from another address than the other client's. Otherwise the member takes both for one client."""
+    return socket.create_connection(address, timeout_s, source_address=("127.0.0.2", 0))
 
 
 def _frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
@@ -69,7 +78,7 @@ def _flood(frames: Callable[[int], bytes], reads: bool = True) -> Attack:
 
     def attack(address: tuple[str, int], until_s: float) -> None:
         while time.monotonic() < until_s:
-            with suppress(OSError), socket.create_connection(address, 1.0) as connection:
+            with suppress(OSError), _connect(address, 1.0) as connection:
                 connection.settimeout(1.0)
                 connection.sendall(_PREFACE + _frame(_SETTINGS, 0, 0))
                 number = 0
@@ -137,7 +146,7 @@ def _posted(path: str, content_type: str, body: bytes) -> Attack:
 
     def attack(address: tuple[str, int], until_s: float) -> None:
         while time.monotonic() < until_s:
-            with suppress(OSError), socket.create_connection(address, 5.0) as connection:
+            with suppress(OSError), _connect(address, 5.0) as connection:
                 while time.monotonic() < until_s:
                     connection.sendall(head.encode() + body)
                     if not connection.recv(1 << 16):
@@ -152,7 +161,7 @@ def _silent_connections(address: tuple[str, int], until_s: float) -> None:
     connections: list[socket.socket] = []
     while time.monotonic() < until_s:
         with suppress(OSError):
-            connections.append(socket.create_connection(address, 1.0))
+            connections.append(_connect(address, 1.0))
         if len(connections) > 900:  # below the usual limit of open files
             connections.pop(0).close()
         _pause(0.001)
@@ -165,7 +174,7 @@ ATTACKS: Final[dict[str, Attack]] = {
     "streams without end": _flood(_open_streams),
     "CONTINUATION flood": _flood(_continuations),
     "header bombs (HPACK)": _flood(_header_bombs),
-    "answers that are never read": _flood(_unread_answers, reads=False),
+    UNREAD: _flood(_unread_answers, reads=False),
     "silent connections": _silent_connections,
     "deeply nested JSON": _posted("/v3/kv/txn", "application/json", b'{"success":[' * 50_000),
     "a form of ten megabytes": _posted(
@@ -233,7 +242,10 @@ def main(arguments: list[str] | None = None) -> int:
             sys.stdout.write("| attack | reads without it, p99 | with it | memory |\n| --- | --- | --- | --- |\n")
             for name in ATTACKS:
                 usual, attacked, memory = measure(server, name, options.seconds)
-                harmful += attacked > MAX_SLOWDOWN * usual or memory > MAX_MEMORY
+                delay_ms, size = (
+                    (MAX_UNREAD_DELAY_MS, MAX_UNREAD_MEMORY) if name == UNREAD else (MAX_DELAY_MS, MAX_MEMORY)
+                )
+                harmful += attacked > usual + delay_ms or memory > size
                 sys.stdout.write(f"| {name} | {usual:.1f} ms | {attacked:.1f} ms | +{memory >> 20} MiB |\n")
                 sys.stdout.flush()
         finally:
