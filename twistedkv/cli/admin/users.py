@@ -215,7 +215,11 @@ def _user_lines(users: Mapping[str, Mapping[str, pb.AuthRoleGetResponse]]) -> It
 @exact_arguments("NAME", "user passwd command requires user name as its argument")
 @_interactive_option
 def change_password(name: str, interactive: bool) -> None:
-    """Change the password of a user."""
+    """Change the password of a user.
+
+    As in etcd, this has no effect on a user who was created without a password, such as root after `tkv setup`. Use
+    `tkv user invite` for such a user.
+    """
     request = pb.AuthUserChangePasswordRequest(name=name, password=_read_new_password(name, interactive))
     show_confirmation(ask(methods.USER_CHANGE_PASSWORD, request), "Password updated")
 

@@ -172,6 +172,8 @@ class ConnectError(KVError):
             reason += "; if it does not use TLS, use http://"
             return cls(endpoint, reason, missing="http")
         reason = "the server closed the connection; if it uses TLS, use https://"
+        if endpoint.host in LOOPBACK_HOSTS:
+            reason += "; to find the certificates of a member on this machine, run as its user, or with sudo"
         return cls(endpoint, reason, permanent=True, missing="https")
 
 

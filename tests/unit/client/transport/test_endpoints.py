@@ -78,6 +78,11 @@ class ReasonTests(SynchronousTestCase):
             self.assertIn(words, reason)
             self.assertFalse(permanent)
 
+    def test_member_of_another_user(self) -> None:
+        """sudo helps only if the member is on this machine."""
+        self.assertIn("sudo", self.reason(None, "http://127.0.0.1:2379")[0])
+        self.assertNotIn("sudo", self.reason(None, "http://kv:2379")[0])
+
     def test_certificates(self) -> None:
         """OpenSSL's error codes are explained, with what to do."""
         for code, words in (
