@@ -231,7 +231,7 @@ bench-features: .venv/.dev
 
 bench-compiled: .venv/.dev
 	$(PY) -m tools.compiling copy
-	$(HEADLINE) --tables=follower --baseline=twistedkv --candidate=compiled
+	$(HEADLINE) --tables=single --baseline=twistedkv --candidate=compiled
 
 bench-storages: .venv/.dev
 	$(HEADLINE) --tables=storages --seconds=2 --pairs=3 --baseline=kine

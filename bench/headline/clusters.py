@@ -59,7 +59,9 @@ class CompiledProcess(TwistedkvProcess):
             raise LoadFailed("the member is not compiled; run `make bench-compiled`")
 
     def _environment(self) -> dict[str, str]:
-        return {**super()._environment(), "PYTHONPATH": f"{ROOT / 'build/compiled'}:{ROOT / 'tap'}"}
+        path = f"{ROOT / 'build/compiled'}:{ROOT / 'tap'}"
+        # Without PYTHONSAFEPATH, Python would find the plain package in the working directory first.
+        return {**super()._environment(), "PYTHONPATH": path, "PYTHONSAFEPATH": "1"}
 
 
 @dataclass(frozen=True, slots=True)
