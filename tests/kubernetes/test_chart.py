@@ -49,3 +49,7 @@ class ChartTests(ServerCase):
         shrink = ("upgrade", "kv", CHART, config, "--namespace=shape-0", IMAGE, "--set=members=1")
         self.assertIn("shrinkFrom=3", str(self.assertRaises(ValueError, helm, *shrink)))
         helm(*shrink, "--set=shrinkFrom=3")
+        for options, count in (([], 4), (["--set=peerPortInMesh=true"], 0), (["--reset-values"], 0)):
+            helm(*shrink, *options)
+            template = client.get("/apis/apps/v1/namespaces/shape-0/statefulsets/kv")["spec"]["template"]
+            self.assertEqual(len(template["metadata"].get("annotations", {})), count)

@@ -121,8 +121,9 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch  # otherwise each start makes the private keys readable for the group
   seccompProfile: {type: RuntimeDefault}
 podAnnotations: {}
-# By default, annotations make the sidecars of Istio and Linkerd skip port 2380. True omits them; see docs/helm.md.
-peerPortInMesh: false
+# False adds annotations that make the sidecars of Istio and Linkerd skip port 2380, and true omits them. By default, an
+# installation adds them, and an upgrade changes nothing; see docs/helm.md.
+peerPortInMesh: null
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []

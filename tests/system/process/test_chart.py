@@ -99,14 +99,19 @@ class RenderingTests(SynchronousTestCase):
         self.assertEqual(render(PAIR)["PodDisruptionBudget/kv"]["spec"]["maxUnavailable"], 1)
         self.assertNotIn("PodDisruptionBudget/kv", render("--set=members=1"))
 
-    def test_fewer_members(self) -> None:
-        """An upgrade of five pods to fewer needs a confirmation of that very number."""
+    def upgrading(self, spec: Mapping[str, object]) -> str:
+        """Return a copy of the chart that finds a StatefulSet with this spec."""
         chart = mkdtemp()
         self.addCleanup(shutil.rmtree, chart)
         shutil.copytree(CHART, chart, dirs_exist_ok=True)
         helpers = Path(chart, "templates", "_helpers.tpl")
         lookup = 'lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name'  # needs an API server
-        helpers.write_text(helpers.read_text().replace(lookup, 'dict "spec" (dict "replicas" 5)'))
+        helpers.write_text(helpers.read_text().replace(lookup, f"fromJson `{json.dumps({'spec': spec})}`"))
+        return chart
+
+    def test_fewer_members(self) -> None:
+        """An upgrade of five pods to fewer needs a confirmation of that very number."""
+        chart = self.upgrading({"replicas": 5})
         for values in ("members=3", "members=3,shrinkFrom=7"):
             self.assertIn("shrinkFrom=5", str(self.assertRaises(ValueError, render, f"--set={values}", chart=chart)))
         for values in ("members=3,shrinkFrom=5", "members=7"):
@@ -160,6 +165,20 @@ class RenderingTests(SynchronousTestCase):
             "--set-string=extraEnv[0].name=TWISTEDKV_PEER_SKIP_CLIENT_SAN_VERIFICATION,extraEnv[0].value=true",
         ):
             self.assertEqual(self.annotations(option, "--set=podAnnotations.team=shop"), {"team": "shop"})
+
+    def test_upgrade_leaves_the_peer_port_where_it_is(self) -> None:
+        """An upgrade adds the annotations only on request, and keeps them once they are there."""
+        skipped = self.annotations()
+        for before, value, after in (
+            ({}, "null", {}),
+            ({}, "false", skipped),
+            (dict.fromkeys(skipped, "443"), "null", {}),
+            (dict.fromkeys(skipped, "443,2380"), "null", skipped),
+            (skipped, "true", {}),
+        ):
+            chart = self.upgrading({"template": {"metadata": {"annotations": before} if before else {}}})
+            spec = render(f"--set=peerPortInMesh={value}", chart=chart)["StatefulSet/kv"]["spec"]
+            self.assertEqual(spec["template"]["metadata"]["annotations"], after)
 
     def test_workload_ca_may_be_missing(self) -> None:
         """A pod starts before the platform has created the ConfigMap."""

@@ -41,17 +41,26 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{/*
 The pods' annotations, as JSON. A member checks the address of a peer, which a sidecar would replace by its own, so the
-peer port stays out of the mesh. A release that skips this check can run in a mesh, and stays there, because a rolling
-upgrade would otherwise disconnect the new pods from the old ones.
+peer port stays out of the mesh. A release that skips this check can run in a mesh, and stays there. So does one that was
+installed without these annotations, because a rolling upgrade could otherwise disconnect the new pods from the old ones.
 */}}
 {{- define "twistedkv.podAnnotations" -}}
 {{- $annotations := .Values.podAnnotations | default dict | deepCopy }}
 {{- $options := toJson (list .Values.extraArgs .Values.extraEnv) }}
 {{- $skipsCheck := regexMatch `(?i)peer-skip-client-san-verification(=(t|true|1))?"|PEER_SKIP_CLIENT_SAN_VERIFICATION","value":"(t|true|1)"` $options }}
-{{- if not (or .Values.postgresql.secret .Values.peerPortInMesh $skipsCheck) }}
 {{- $istio := list "traffic.sidecar.istio.io/excludeInboundPorts" "traffic.sidecar.istio.io/excludeOutboundPorts" }}
 {{- $linkerd := list "config.linkerd.io/skip-inbound-ports" "config.linkerd.io/skip-outbound-ports" }}
-{{- range concat $istio $linkerd }}
+{{- $names := concat $istio $linkerd }}
+{{- $inMesh := $skipsCheck }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- $before := dig "spec" "template" "metadata" "annotations" dict . }}
+{{- range $names }}
+{{- $inMesh = or $inMesh (get $before . | splitList "," | has "2380" | not) }}
+{{- end }}
+{{- end }}
+{{- if kindIs "bool" .Values.peerPortInMesh }}{{ $inMesh = .Values.peerPortInMesh }}{{ end }}
+{{- if not (or .Values.postgresql.secret $inMesh) }}
+{{- range $names }}
 {{- $ports := get $annotations . | default "" | toString | nospace | splitList "," }}
 {{- $_ := append $ports "2380" | compact | uniq | join "," | set $annotations . }}
 {{- end }}
