@@ -16,6 +16,7 @@ from typing import Final, Protocol
 
 from google.protobuf.message import Message
 from twisted.internet.defer import Deferred
+from twisted.logger import Logger
 
 from twistedkv.errors import AuthFailedError, AuthNotEnabledError, NoPasswordError
 from twistedkv.pb import methods as api
@@ -28,6 +29,8 @@ from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import Caller, header_of
+
+_log = Logger()
 
 _CHANGES: Final = (
     *(api.AUTH_ENABLE, api.AUTH_DISABLE),
@@ -76,7 +79,12 @@ class AuthService:
         request = call.method.request.FromString(call.message)
         if isinstance(request, (pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest)):
             await self._hash_password(request)
-        return await self.proposer.propose_request(_entry(request, call.caller))
+        reply: bytes = await self.proposer.propose_request(_entry(request, call.caller))
+        if isinstance(request, pb.AuthUserChangePasswordRequest):
+            user = self._store.find(request.name)
+            if user is not None and user.options.no_password:  # The call succeeds, as in etcd.
+                _log.warn("user {name!r} was created without a password, so the new one is ignored", name=request.name)
+        return reply
 
     async def _delete_user(self, call: Call) -> bytes:
         request = pb.AuthUserDeleteRequest.FromString(call.message)

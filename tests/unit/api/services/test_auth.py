@@ -7,6 +7,7 @@ import base64
 from google.protobuf.message import Message
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.logs import logged_warnings
 from tests.support.members.services import ServingMember
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import UserAddOptions
@@ -51,6 +52,15 @@ class AuthServiceTests(SynchronousTestCase):
         user = self.store.find("cat")
         assert user is not None
         self.assertEqual(user.password, b"")
+
+    def test_ignored_password_is_logged(self) -> None:
+        """As in etcd, a new password for a user without one succeeds without an effect. That causes a warning."""
+        warnings = logged_warnings(self)
+        for name, no_password in (("ann", False), ("cat", True)):
+            self.refusal("UserAdd", pb.AuthUserAddRequest(name=name, options=UserAddOptions(no_password=no_password)))
+            change = pb.AuthUserChangePasswordRequest(name=name, password="pw")
+            self.assertEqual(self.refusal("UserChangePassword", change), "")
+            self.assertEqual(len(warnings), int(no_password))
 
     def test_a_client_cannot_choose_the_hash(self) -> None:
         """The field for the hash is only for the log."""
