@@ -92,6 +92,17 @@ class HeadlineTests(SynchronousTestCase):
         done = LoadTest(Setup(1), Load(Method.PUT, 2, 2)).run(SERVERS["twistedkv"], 1.5)
         self.assertGreaterEqual(done.sent.seconds, 1.5)
 
+    def test_busy_processes(self) -> None:
+        """They run as long as the cluster, and no longer."""
+
+        def busy() -> int:
+            children = Path("/proc/thread-self/children").read_text().split()
+            return sum(b"while os.getppid()" in Path(f"/proc/{pid}/cmdline").read_bytes() for pid in children)
+
+        with started_cluster(Setup(1, busy_processes=2), SERVERS["twistedkv"]):
+            until("both run", lambda: busy() == 2)
+        self.assertEqual(busy(), 0)
+
     def test_production(self) -> None:
         """Both servers check the permissions of the clients, and twistedkv also encrypts and makes backups."""
         for name in ("etcd", "twistedkv"):
