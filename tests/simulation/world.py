@@ -33,6 +33,7 @@ from tests.simulation.faults import Faults, repair_all
 from tests.simulation.limits import lowered_limits
 from tests.simulation.machines.chance import seeded_chance
 from tests.simulation.machines.clock import START_S, PowerCut, SimulatedClock
+from tests.simulation.machines.disk import without_free_space
 from tests.simulation.machines.inequality import Inequality
 from tests.simulation.machines.machine import Machine
 from tests.simulation.machines.network import PERFECT, SimulatedNetwork
@@ -173,8 +174,8 @@ class World:
         ignored = (*EXPECTED_FAILURES, RuntimeError) if self._buried else EXPECTED_FAILURES  # interrupted coroutines
         if failure is not None and not failure.check(*ignored):
             self.violate(Violation(f"logged: {text}: {failure.getTraceback()}"))
-        is_of_call = event.get("log_namespace") == "twistedkv.app.member.ports" and not self._buried
-        if is_of_call and not isinstance(event["error"], BackendError):
+        is_of_call = event.get("log_namespace") == "twistedkv.app.member.ports" and "error" in event
+        if is_of_call and not self._buried and not isinstance(event["error"], BackendError):
             self.violate(Violation(f"a client has got an internal error: {text}"))
         self.note("log", self.clock.running_member, text)
 
@@ -186,7 +187,13 @@ class World:
         Raises:
             Violation: a check has failed.
         """
-        with seeded_chance(self.seed), lowered_limits(), without_date_checks(), self._watching_the_log():
+        with (
+            seeded_chance(self.seed),
+            lowered_limits(),
+            without_date_checks(),
+            without_free_space(),
+            self._watching_the_log(),
+        ):
             self.cluster.found()
             self.cast.start_clients()
             if self.plan.ordeal:

@@ -11,6 +11,8 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any
 
+from twisted.python.monkey import MonkeyPatcher
+
 from tests.simulation.machines.clock import PowerCut, ProcessTime
 from tests.simulation.machines.condition import Device
 from twistedkv.storage.wal import files as wal
@@ -19,6 +21,11 @@ from twistedkv.storage.wal.disk import Disk
 SECTOR_BYTES = 512
 SEGMENT_BYTES = 16 * 1024  # The log's segments are small, so that they are often created and deleted.
 NOTICEABLE_S = 0.01  # Syncs on the reactor's thread that take at least this long pause the process.
+
+
+def without_free_space() -> MonkeyPatcher:
+    """A context in which the log's errors leave out the real disk's free space, which differs from run to run."""
+    return MonkeyPatcher((wal, "space_text", lambda _, needed_bytes: f"{needed_bytes} bytes are needed"))
 
 
 class SimulatedDisk(Disk):
