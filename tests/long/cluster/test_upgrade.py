@@ -16,6 +16,7 @@ from tests.support.released.program import (
     Release120Process,
     Release130Process,
     Release140Process,
+    Release150Process,
 )
 from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 from twistedkv import __version__
@@ -110,3 +111,7 @@ class Release130UpgradeTests(UpgradeTests):
 
 class Release140UpgradeTests(UpgradeTests):
     earlier = Release140Process
+
+
+class Release150UpgradeTests(UpgradeTests):
+    earlier = Release150Process

@@ -29,6 +29,7 @@ from tests.support.released.program import (
     Release120Process,
     Release130Process,
     Release140Process,
+    Release150Process,
 )
 from tests.support.security.encryption import OLD, write_keys
 from tests.support.security.platforms import WEB, PlatformCA
@@ -457,4 +458,12 @@ class Release140Tests(Release130Tests):
 
 
 class EncryptedRelease140Tests(Release140Tests):
+    is_encrypted = True
+
+
+class Release150Tests(Release140Tests):
+    release = Release150Process.release
+
+
+class EncryptedRelease150Tests(Release150Tests):
     is_encrypted = True

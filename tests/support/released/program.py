@@ -30,6 +30,7 @@ COMMITS: Final = {
     "1.2.0": "367bc753",
     "1.3.0": "677a3083",
     "1.4.0": "28bf5c30",
+    "1.5.0": "94aa8e1d",
 }
 _EXTRAS: Final = ("mysql", "postgres")  # pip only warns of one that a release lacks.
 _INSTALL_TIMEOUT_S: Final = 900
@@ -110,6 +111,12 @@ class Release140Process(EarlierProcess):
     """A member that runs 1.4.0 until :meth:`upgrade`. Its users can also be workloads, named by their SPIFFE ID."""
 
     release = "1.4.0"
+
+
+class Release150Process(EarlierProcess):
+    """A member that runs 1.5.0 until :meth:`upgrade`. It stores nothing that 1.4.0 does not."""
+
+    release = "1.5.0"
 
 
 PROCESSES: Final = {kind.release: kind for kind in (EarlierProcess, *EarlierProcess.__subclasses__())}
