@@ -3,13 +3,12 @@
 # All paths are relative, so that the path of the checkout may contain spaces. Stamp files in .venv record what is
 # installed, so nothing is installed again until one of the INSTALLED files changes.
 
-# The interpreter that creates the environments. To choose one, set PYTHON, as in `make serve PYTHON=python3.14`.
+# The interpreter that creates the environments. To choose one, set PYTHON, as in `make serve PYTHON=python3.15`.
 export PYTHON
 BASE_PY := sh tools/python.sh
 PY := .venv/bin/python
 PIP := $(PY) -m pip --disable-pip-version-check --quiet
 LOCKED := --constraint=constraints/dev.txt --build-constraint=constraints/dev.txt
-PROTOC_PY := .venv/protoc/bin/python
 TRIAL := $(PY) -m twisted.trial
 
 # Tests with real processes mostly wait for them, so more of them run at a time than there are cores.
@@ -23,7 +22,7 @@ UNTIMED_TESTS = $(filter-out $(TIMED_TESTS) $(LOAD_TESTS),$(shell find tests/lon
 
 # For `make lock`. With UPGRADE=--upgrade-package=NAME, or an empty UPGRADE, the other packages keep their versions.
 UPGRADE := --upgrade
-COMPILE = build/lock/bin/uv pip compile --quiet --universal --python-version=3.11 --no-python-downloads \
+COMPILE = build/lock/bin/uv pip compile --quiet --universal --python-version=$(shell cat .python-version) --no-python-downloads \
 	--custom-compile-command='make lock' $(UPGRADE)
 
 # The process tests of the CI gate: a few for each real component, the slow ones first. None may assert on a duration.
@@ -80,13 +79,13 @@ cluster: .venv/.client ## Start a local cluster of three members, with data and 
 test: .venv/.dev ## Run the tests in memory that are not marked as slow, a short simulation and a smoke test. Needs only Python.
 	$(TRIAL) -j 3 tests.smoke tests.quick
 
-check: .venv/.dev .venv/.protoc ## Check style, types and generated files.
+check: .venv/.dev ## Check style, types and generated files.
 	$(PY) -m ruff format --check .
 	$(PY) -m ruff check .
 	$(PY) -m mypy
 	$(PY) -m mypy --platform=darwin --cache-dir=.mypy_cache/darwin
 	$(PY) -m tools.compiling check
-	$(PROTOC_PY) tools/protobuf.py --check
+	$(PY) -m tools.protobuf --check
 	$(PY) -m tools.configuration | diff -u docs/configuration.md -
 	$(PY) -m tools.reference --check
 	$(PY) -m tools.manpage | diff -u man/twistedkv.1 -
@@ -110,7 +109,7 @@ test-slow: .venv/.dev ## Run the tests in memory that are marked as slow, most o
 check-console: tools/console/node_modules ## Check style and types of the console's JavaScript. Needs Node.js and npm.
 	npm --prefix tools/console --silent run check
 
-test-components: .venv/.dev .venv/.protoc install-programs ## Run the gate's tests with etcd, PostgreSQL, MariaDB, Chromium, S3, Consul, the proxies and Helm.
+test-components: .venv/.dev install-programs ## Run the gate's tests with etcd, PostgreSQL, MariaDB, Chromium, S3, Consul, the proxies and Helm.
 	$(TIER) $(COMPONENT_TESTS)
 
 test-all: ## Run all checks and tests except test-long, test-install, test-kubernetes and test-applications, in one to two hours.
@@ -130,10 +129,10 @@ test-mysql: .venv/.dev ## Test with MariaDB, or with the mysqld that TWISTEDKV_M
 test-console: .venv/.dev docs ## Test the console and the site of the manual in Chromium.
 	$(TIER) tests.console
 
-test-compat: .venv/.dev .venv/.protoc etcd ## Compare with three releases of etcd, and run clusters of both. Needs Go.
+test-compat: .venv/.dev etcd ## Compare with three releases of etcd, and run clusters of both. Needs Go.
 	$(TRIAL) -j 6 tests.compat
 
-test-production: .venv/.dev .venv/.protoc install-programs ## Test the APIs and clusters again, with authentication, encryption, the audit log, quotas and backups on.
+test-production: .venv/.dev install-programs ## Test the APIs and clusters again, with authentication, encryption, the audit log, quotas and backups on.
 	TWISTEDKV_PRODUCTION=1 $(TRIAL) -j 6 $(PRODUCTION_TESTS)
 
 test-long: .venv/.dev etcd seaweedfs ## Run the long tests: chaos, crashes, soaks, upgrades and more comparisons with etcd.
@@ -172,7 +171,7 @@ fuzz: .venv/.dev ## Run the property tests with new examples, and feed damaged i
 
 ## Programs that the tests need
 
-install-tools: .venv/.dev .venv/.protoc tools/console/node_modules ## Install what the checks and `make test` need.
+install-tools: .venv/.dev tools/console/node_modules ## Install what the checks and `make test` need.
 
 install-programs: helm seaweedfs consul openapi-tools etcd ## Install etcd, Helm, SeaweedFS, Consul and other programs into ~/.cache/twistedkv. Needs Go and micromamba.
 
@@ -292,8 +291,8 @@ bench-instructions: .venv/.dev
 
 ## Generated files and packages
 
-generate: .venv/.dev .venv/.protoc ## Regenerate the protobuf modules, docs/configuration.md, docs/reference, the man page and openapi.json.
-	$(PROTOC_PY) tools/protobuf.py
+generate: .venv/.dev ## Regenerate the protobuf modules, docs/configuration.md, docs/reference, the man page and openapi.json.
+	$(PY) -m tools.protobuf
 	$(PY) -m tools.configuration > docs/configuration.md.new
 	mv docs/configuration.md.new docs/configuration.md
 	$(PY) -m tools.reference
@@ -328,7 +327,6 @@ lock: ## Pin the newest version of each Python package in constraints/, for all 
 	build/lock/bin/pip --quiet install --upgrade pip
 	build/lock/bin/pip --quiet install --group lock
 	$(COMPILE) --output-file=constraints/dev.txt --extra=dev --group=build --group=dist pyproject.toml
-	$(COMPILE) --output-file=constraints/protoc.txt --group=protoc
 	$(COMPILE) --output-file=constraints/docs.txt --group=docs
 
 clean: ## Remove .venv and all build products, but not the data of `make serve`.
@@ -354,11 +352,6 @@ clean: ## Remove .venv and all build products, but not the data of `make serve`.
 	@echo "Installing twistedkv and the tools for developers into .venv. This takes a minute or two."
 	@$(PIP) install $(LOCKED) --editable '.[dev]'
 	@touch $@ .venv/.client
-
-.venv/.protoc: constraints/protoc.txt pyproject.toml | .venv/.pip
-	@$(PY) -m venv --without-pip .venv/protoc
-	@$(PIP) --python $(PROTOC_PY) install --constraint=$< --group protoc
-	@touch $@
 
 .venv/.docs: constraints/docs.txt pyproject.toml | .venv/.pip
 	@$(PY) -m venv --without-pip .venv/docs

@@ -15,7 +15,7 @@ import venv
 from pathlib import Path
 from typing import Final
 
-_OLDEST: Final = (3, 11)
+_OLDEST: Final = (3, 14)
 _VERSION: Final = f"{sys.version_info[0]}.{sys.version_info[1]}"
 
 

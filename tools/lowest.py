@@ -8,7 +8,6 @@ PROJECT = tomllib.loads((Path(__file__).resolve().parents[1] / "pyproject.toml")
 DECLARED = [
     *PROJECT["dependencies"],
     *PROJECT["optional-dependencies"]["postgres"],
-    *PROJECT["optional-dependencies"]["pyopenssl"],
     *PROJECT["optional-dependencies"]["s3"],
 ]
 CONSTRAINTS = "\n".join(re.sub(r"(\[.*\])?>=([^,]+).*", r"==\2", each) for each in DECLARED)

@@ -1,8 +1,7 @@
 """Generates the ``*_pb2`` modules of ``twistedkv.pb`` from its ``.proto`` files, or checks that they are up to date.
 
-``make generate`` writes them; with ``--check``, the exit status is 1 if one is outdated. This needs grpcio-tools, which
-is in the environment ``.venv/protoc``; a running server only needs protobuf, of the version in the head of the modules
-or later.
+``make generate`` writes them; with ``--check``, the exit status is 1 if one is outdated. This needs grpcio-tools; a
+running server only needs protobuf, of the version in the head of the modules or later.
 
 The messages are registered in our own descriptor pool (``twistedkv.pb.pool``). In protobuf's default pool they would
 collide with those of any etcd client library in the same process.
@@ -13,6 +12,8 @@ from __future__ import annotations
 import sys
 import tempfile
 from pathlib import Path
+
+from grpc_tools import protoc
 
 ROOT = Path(__file__).resolve().parents[1]
 PACKAGE = ROOT / "twistedkv" / "pb"
@@ -27,8 +28,6 @@ def generate() -> dict[Path, str]:
     Raises:
         RuntimeError: protoc failed, or its output has an unexpected form.
     """
-    from grpc_tools import protoc
-
     sources = sorted(PACKAGE.glob("*.proto"))
     with tempfile.TemporaryDirectory() as scratch:
         arguments = ["protoc", f"-I{ROOT}", f"--python_out={scratch}", f"--pyi_out={scratch}", *map(str, sources)]

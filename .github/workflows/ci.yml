@@ -28,7 +28,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14", "3.x"] # 3.x is the newest release.
+        python: ["3.14", "3.15"] # On 3.15, pip compiles orjson with the runner's Rust.
     steps:
       - uses: actions/checkout@v5
         with:
@@ -57,18 +57,21 @@ jobs:
       - name: Install the prerequisites of .ci/run
         run: |
           apt-get -qq update
-          apt-get -qq install --no-install-recommends ca-certificates git make procps python3-venv
+          apt-get -qq install --no-install-recommends ca-certificates git make procps
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - uses: actions/setup-go@v6
         with:
           go-version: stable
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none

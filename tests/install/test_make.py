@@ -10,11 +10,11 @@ import sys
 from tests import ROOT
 from tests.support.install.installing import InstallCase
 
-# With this module, the machine's own interpreters are too old, and those of add_python() are what their variables say.
+# With this module, the interpreters of add_python() are what their variables say.
 _SITECUSTOMIZE = """
 import os, sys
 if "sys.version_info" in sys.orig_argv[-1]:
-    sys.version_info = (3, int(os.environ.get("MINOR", 9)))
+    sys.version_info = (3, int(os.environ["MINOR"]))
 if sys.prefix == sys.base_prefix:
     sys.modules["pip"] = None
 sys.modules.update(dict.fromkeys(os.environ.get("WITHOUT", "").split()))
@@ -26,15 +26,14 @@ class MachineCase(InstallCase):
 
     def setUp(self):
         super().setUp()
-        for name in ("Makefile", "pyproject.toml", "constraints", "tap", "tools"):
+        for name in (".python-version", "Makefile", "pyproject.toml", "constraints", "tap", "tools"):
             (self.directory / name).symlink_to(ROOT / name)
         (self.directory / "bin").mkdir()
-        for name in ("make", "sh", "awk", "env", "grep", "id", "sed", "touch", "uname"):
+        for name in ("make", "sh", "awk", "cat", "env", "sed", "touch", "uname"):
             (self.directory / "bin" / name).symlink_to(shutil.which(name))
         (self.directory / "bin/sitecustomize.py").write_text(_SITECUSTOMIZE)
         usual = {name: text for name, text in os.environ.items() if not name.startswith(("PYTHON", "MAKE"))}
-        paths = {"PATH": "bin", "PYENV_ROOT": "pyenv", "UV_PYTHON_INSTALL_DIR": "uv", "PYTHONPATH": "bin"}
-        self.variables = usual | {name: str(self.directory / path) for name, path in paths.items()}
+        self.variables = usual | dict.fromkeys(("PATH", "PYTHONPATH"), str(self.directory / "bin"))
 
     def add_program(self, name, script=""):
         path = self.directory / name
@@ -43,7 +42,7 @@ class MachineCase(InstallCase):
         path.chmod(0o755)
         return str(path)
 
-    def add_python(self, name, minor=11, without=""):
+    def add_python(self, name, minor=14, without=""):
         variables = f'NAME="$0" MINOR={minor} WITHOUT={without}'
         return self.add_program(name, f'{variables} exec {shlex.quote(sys.executable)} "$@"')
 
@@ -66,25 +65,15 @@ class InterpreterTests(MachineCase):
         self.assertFalse((self.directory / ".venv").exists())
         return message
 
-    def test_finds_any_supported_python(self):
-        self.add_python("bin/python3", minor=10)
-        self.add_program("bin/uv", 'echo "$UV_PYTHON_INSTALL_DIR"')
-        names = {f"bin/python3.{minor}": minor for minor in range(11, 15)}
-        names |= {"bin/python": 11, "pyenv/versions/3.12.1/bin/python3": 12, "uv/cpython-3.13.0/bin/python3": 13}
-        for name, minor in names.items():
-            path = self.add_python(name, minor)
-            self.assertEqual(self.chosen(), path)
-            os.remove(path)
-
-    def test_prefers_ensurepip_and_then_a_tested_version(self):
-        for name, minor, without in (("python3.11", 11, "ensurepip"), ("python3", 15, ""), ("python3.14", 14, "")):
-            better = self.add_python(f"bin/{name}", minor, without)
+    def test_prefers_the_version_of_the_project_to_a_newer_one(self):
+        for name, minor in (("python3", 15), ("python3.14", 14)):
+            better = self.add_python(f"bin/{name}", minor)
             self.assertEqual(self.chosen(), better)
 
     def test_skips_an_incomplete_python(self):
-        complete = self.add_python("bin/python3.14", 14)
+        complete = self.add_python("bin/python3", 15)
         for module in ("sqlite3", "ssl", "venv"):
-            self.add_python("bin/python3", without=module)
+            self.add_python("bin/python3.14", without=module)
             self.assertEqual(self.chosen(), complete)
 
     def test_variable_chooses_unless_it_is_empty(self):
@@ -95,19 +84,12 @@ class InterpreterTests(MachineCase):
 
     def test_wrong_variable_is_named(self):
         self.add_python("bin/python3")
-        for value in ("missing", self.add_python("opt/python", minor=10)):
+        for value in ("missing", self.add_python("opt/python", minor=13)):
             self.assertIn(f"PYTHON={value}", self.refusal(f"PYTHON={value}"))
 
     def test_command_that_installs_python(self):
-        for command in ("apk add python3", "dnf install python3.12", "apt install python3-venv", "uv python install"):
-            self.add_program(f"bin/{command.split()[0]}")
-            self.assertIn(command, self.refusal())
-
-    def test_does_not_suggest_a_package_that_is_too_old(self):
-        self.add_program("bin/apt")
-        for version, is_suggested in (("3.9.2-3", False), ("3.10.6-1~22.04", False), ("3.11.2-1+b1", True)):
-            self.add_program("bin/apt-cache", f"echo 'Version: {version}'")
-            self.assertEqual("python3-venv" in self.refusal(), is_suggested, version)
+        self.add_python("bin/python3", minor=13)
+        self.assertIn("uv python install 3.14", self.refusal())
 
     def test_command_that_installs_ensurepip(self):
         """It is shown if there is neither uv nor pip, and also if they fail."""

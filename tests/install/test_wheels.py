@@ -4,13 +4,12 @@ uv resolves the dependencies, because ``pip --platform`` evaluates markers for t
 """
 
 import sys
-from itertools import product
 
 from tests import ROOT
 from tests.support.install.installing import InstallCase
 
 _PYPROJECT = ROOT / "pyproject.toml"
-_PYTHONS = ("3.11", "3.14")  # The oldest and the newest supported version.
+_PYTHON = (ROOT / ".python-version").read_text().strip()
 # The packages that lack a wheel on each platform. Without a compiler, they install an implementation in Python.
 _PLATFORMS = {
     "x86_64-unknown-linux-gnu": (),
@@ -28,24 +27,23 @@ class WheelTests(InstallCase):
         self.make_environment(sys.executable)
         self.pip("install", f"--group={_PYPROJECT}:lock")
 
-    def resolve(self, platform, python, *flags):
+    def resolve(self, platform, *flags):
         command = ("venv/bin/uv", "pip", "compile", "--quiet", "--no-header", "--no-annotate", "--no-python-downloads")
-        target = (f"--python-platform={platform}", f"--python-version={python}", "--cache-dir=cache")
+        target = (f"--python-platform={platform}", f"--python-version={_PYTHON}", "--cache-dir=cache")
         return self.run_in(*command, *target, *flags, str(_PYPROJECT)).split()
 
     def test_latest_versions_have_wheels(self):
         """pip prefers the source of the latest version to the wheel of an earlier one."""
-        for platform, python in product(_PLATFORMS, _PYTHONS):
-            latest = self.resolve(platform, python)
+        for platform in _PLATFORMS:
+            latest = self.resolve(platform)
             names = {pin.partition("==")[0] for pin in latest}.difference(_PLATFORMS[platform])
             self.assertIn("twisted", names)
-            binary = self.resolve(platform, python, *(f"--only-binary={name}" for name in names))
-            self.assertEqual(binary, latest, (platform, python))
+            binary = self.resolve(platform, *(f"--only-binary={name}" for name in names))
+            self.assertEqual(binary, latest, platform)
 
     def test_intel_mac_has_wheels_of_supported_versions(self):
         """The manual says to use --prefer-binary there."""
-        for python in _PYTHONS:
-            self.assertTrue(self.resolve("x86_64-apple-darwin", python, "--only-binary=:all:"))
+        self.assertTrue(self.resolve("x86_64-apple-darwin", "--only-binary=:all:"))
 
     def test_packages_without_a_wheel_need_no_compiler(self):
         pip = ("env", "CC=no-such-compiler", sys.executable, "-m", "pip", "--python", self.python)

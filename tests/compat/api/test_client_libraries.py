@@ -25,7 +25,6 @@ from tests.support.servers.launchers.processes import (
 )
 
 _GUESTS = ROOT / "tests/support/clients/guests"
-_PROTOC_PYTHON = ROOT / ".venv" / "protoc" / "bin" / "python"
 # In the requests library, these variables override the CA that the caller specifies.
 _CA_OVERRIDES = ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE")
 _NODE_PACKAGE = "etcd3@1.1.2"
@@ -78,11 +77,10 @@ class GuestTests(ServerCase):
 
     def test_stubs_of_our_proto_files(self) -> None:
         """grpcio works with stubs generated from our .proto files, in a process without the rest of our package."""
-        self.assertTrue(_PROTOC_PYTHON.exists(), "protoc is not installed: run `make .venv/.protoc`")
         stubs = self.directory / "stubs"
         stubs.mkdir()
         sources = sorted(str(each) for each in (ROOT / "twistedkv" / "pb").glob("*.proto"))
-        protoc = [_PROTOC_PYTHON, "-m", "grpc_tools.protoc", f"-I{ROOT}", f"--python_out={stubs}"]
+        protoc = [sys.executable, "-m", "grpc_tools.protoc", f"-I{ROOT}", f"--python_out={stubs}"]
         subprocess.run([*protoc, f"--grpc_python_out={stubs}", *sources], check=True, timeout=HANG_S)
         for package in (stubs / "twistedkv", stubs / "twistedkv" / "pb"):  # else an installed twistedkv comes first
             (package / "__init__.py").touch()

@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 
 def interpreters(*more: Path) -> dict[tuple[int, ...], str]:
-    """The Pythons on this machine that can create virtual environments, by version: (3, 11)."""
-    named = [path for minor in range(11, 40) if (path := shutil.which(f"python3.{minor}"))]
+    """The Pythons on this machine that can create virtual environments, by version: (3, 14)."""
+    named = [path for minor in range(14, 40) if (path := shutil.which(f"python3.{minor}"))]
     found = {}
     for path in more or (*Path.home().glob(".pyenv/versions/*/bin/python3"), *named, sys.executable):
         ask = "import sys, venv; print(*sys.version_info[:2])"
