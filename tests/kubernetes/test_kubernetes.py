@@ -104,7 +104,7 @@ class Creator(threading.Thread):
     def _create(self, name: str) -> bool:
         try:
             self._client.create(self._path, config_map(name))
-        except (OSError, HTTPException):  # the API server is down
+        except OSError, HTTPException:  # the API server is down
             return False
         except ApiError as error:
             if error.code == HTTPStatus.CONFLICT:  # an earlier request was carried out, but not answered

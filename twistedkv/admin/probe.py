@@ -49,7 +49,7 @@ class ScrapedMetrics:
         """A quantile of a histogram, interpolated within its bucket; None without measurements."""
         try:
             buckets = sorted((float(sample.labels["le"]), sample.value) for sample in self.samples(f"{name}_bucket"))
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return None
         if not buckets or not buckets[-1][1]:
             return None
@@ -71,7 +71,7 @@ def _parse(line: str) -> Sample | None:
         (family,) = text_string_to_metric_families(line)
         (sample,) = family.samples
         return sample._replace(value=float(sample.value))
-    except (ValueError, LookupError, OverflowError):
+    except ValueError, LookupError, OverflowError:
         return None
 
 

@@ -93,7 +93,7 @@ class _Lines:
                 has_changed = line.get("changed") or (line["method"], line["result"]) == ("KV/Put", "OK")
                 author = (line["user"] or line["certificate"]) if has_changed else ""
                 parsed = _Line(datetime.fromisoformat(line["time"]).timestamp(), int(line["revision"]), str(author))
-            except (ValueError, LookupError, TypeError, AttributeError):
+            except ValueError, LookupError, TypeError, AttributeError:
                 continue
             yield parsed
 

@@ -84,7 +84,7 @@ def quietly(context: click.Context, find: Callable[[Channel], Coroutine[Any, Any
         try:
             settings.command_timeout = _TIMEOUT_S
             return run_connected(find)
-        except (KVError, CommandError):
+        except KVError, CommandError:
             return []
 
 

@@ -279,7 +279,7 @@ class LocalCluster:
             return process.pid  # The start script replaces itself with the member, so the PID is the same.
         try:
             return int(member.pid_file.read_text())
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return 0
 
 

@@ -82,7 +82,7 @@ def _ask_directly(
     try:
         context = client_context(target.tls, verify=target.verify) if endpoint.secure else None
         connection = BlockingConnection(endpoint, context, min(_CONNECT_TIMEOUT_S, timeout_s))
-    except (OSError, CertificateError):
+    except OSError, CertificateError:
         return None
     with connection:
         try:

@@ -48,7 +48,7 @@ async def has_root_role(session: UserConnection) -> bool:
         if session.user:
             return ROOT in await roles_of(session)
         await session.channel.unary(methods.USER_LIST, pb.AuthUserListRequest())
-    except (PermissionDeniedError, UserEmptyError):
+    except PermissionDeniedError, UserEmptyError:
         return False
     return True
 

@@ -193,7 +193,7 @@ class _PageRequest(NamedTuple):
         try:
             given = orjson.loads(body)
             user, password = str(given.get("user", "")), str(given.get("password", ""))
-        except (ValueError, AttributeError):
+        except ValueError, AttributeError:
             writer.respond(error_response(Code.INVALID_ARGUMENT, "expected an object with user and password"))
             return
         try:

@@ -32,7 +32,7 @@ def is_text_encoding(name: str) -> bool:
     """Whether this names a codec for text files. Python also has others, such as hex, idna and punycode."""
     try:
         return bool(b"\xff".decode(name, "replace"))  # Depending on the version, punycode fails or drops the byte.
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         return False
 
 

@@ -279,7 +279,7 @@ def _bytes(value: object) -> bytes:
 def _decoded(text: Any) -> bytes | None:
     try:
         return base64.b64decode(text, validate=True)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
 
 

@@ -49,7 +49,7 @@ def parse_time(text: str, now: datetime, default_zone: timezone | None = None) -
         found = now if words == "now" else _parse_duration(words, now)
         found = found or _parse_date_and_clock(words, now, default_zone)
         is_past = found is None or found <= now
-    except (ValueError, OverflowError):  # Examples are 2026-02-30, 25:00 and 999999 weeks ago.
+    except ValueError, OverflowError:  # Examples are 2026-02-30, 25:00 and 999999 weeks ago.
         found = None
     if found is None:
         raise ValueError(f"{text!r} is not a time such as {TIME_EXAMPLES}")

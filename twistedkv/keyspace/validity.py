@@ -42,7 +42,7 @@ def broken_format(key: bytes, before: bytes | None, after: bytes) -> str:
             if not is_named_yaml and not _json_mistake(before):
                 return f"no longer valid JSON: {mistake}"
         return _broken_yaml(before, after, is_named_yaml)
-    except (_UncheckedError, RecursionError):
+    except _UncheckedError, RecursionError:
         return ""
 
 
@@ -111,7 +111,7 @@ def _yaml_mistake(value: bytes) -> str:
         if error.context_mark and _position(error.context_mark) != position:
             return f"{position}, in the part that begins in line {error.context_mark.line + 1}"
         return position
-    except (ValueError, OverflowError):  # PyYAML does not check the escapes in tags and strings.
+    except ValueError, OverflowError:  # PyYAML does not check the escapes in tags and strings.
         return "an escape stands for no character"
 
 

@@ -342,7 +342,7 @@ class Applier:
         """
         try:
             return (yield from self.executor.txn(txn))
-        except (CompactedError, FutureRevisionError):
+        except CompactedError, FutureRevisionError:
             if are_checked_by_all(self.cluster_version):
                 raise
         return (yield from self.executor.txn(without_ranges(txn)))

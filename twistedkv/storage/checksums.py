@@ -59,7 +59,7 @@ def verify_row(
         head = value(_numbers(revision, created, version, lease, DELETED if deleted else len(data)) + key)
         if (checksum == (head & _HALF) << 32 | value(data) and deleted in (0, 1)) or checksum is None:
             return
-    except (TypeError, struct.error):  # In SQLite, one flipped bit can change the type of a field.
+    except TypeError, struct.error:  # In SQLite, one flipped bit can change the type of a field.
         pass
     raise _mismatch("revisions", revision)
 
@@ -94,7 +94,7 @@ def verify_entries(entries: Iterable[Sequence[Any]]) -> None:
             head = value(_numbers(revision, created, version, lease, length) + key)
             if checksum is not None and checksum >> 32 != head & _HALF:
                 raise _mismatch("key_revisions", revision)
-    except (TypeError, struct.error):
+    except TypeError, struct.error:
         raise _mismatch("key_revisions", revision) from None
 
 

@@ -29,7 +29,7 @@ class RecordFields(NamedTuple):
         """The fields of a record; all are None if it is corrupt, because a backend stores any bytes."""
         try:
             return self.decode(record)
-        except (ValueError, TypeError, AttributeError, RecursionError, struct.error, DecodeError):
+        except ValueError, TypeError, AttributeError, RecursionError, struct.error, DecodeError:
             return (None,) * len(self.types)
 
 

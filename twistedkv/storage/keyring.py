@@ -110,7 +110,7 @@ class Keyring:
         try:
             cipher = self._ciphers.get(sealed[:20]) or self._cipher(sealed[:20])
             return cipher.decrypt(sealed[12:24], sealed[24:], place)
-        except (InvalidTag, KeyError, ValueError):
+        except InvalidTag, KeyError, ValueError:
             raise ValueError("it cannot be decrypted, because it was changed or moved") from None
 
     def _new_session(self) -> tuple[bytes, AESGCM, Iterator[int]]:

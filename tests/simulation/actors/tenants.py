@@ -196,7 +196,7 @@ class Tenant(Actor):
                 self.world.note("lease refused" if demand.lease else "write refused", connection.machine.member_id)
                 history.check_refusal(demand)
             raise
-        except (LeaseNotFoundError, PermissionDeniedError):  # the member no longer keeps room for it
+        except LeaseNotFoundError, PermissionDeniedError:  # the member no longer keeps room for it
             demand.last = connection.process.applied_index
             raise
         demand.last = connection.process.applied_index

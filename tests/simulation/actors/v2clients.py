@@ -42,7 +42,7 @@ class V2Client(Actor):
         floor = truth.v2_acknowledged
         try:
             event = await self._propose(machine, self._request()).addTimeout(PATIENCE_S, self.world.clock)
-        except (V2Error, TimeoutError):
+        except V2Error, TimeoutError:
             return
         facts = V2Facts(event.index, event.action, event.node.key, event.node.value)
         if truth.v2_events.get(event.index) != facts:

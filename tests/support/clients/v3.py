@@ -251,7 +251,7 @@ class GatewayClient:
         """Make an HTTP request, and return status, headers by lower-case name, and body. Reconnects if necessary."""
         try:
             return self._exchange(verb, path, body, headers)
-        except (http.client.RemoteDisconnected, BrokenPipeError, ConnectionResetError):
+        except http.client.RemoteDisconnected, BrokenPipeError, ConnectionResetError:
             if self._aborted:
                 raise
             self._connection.close()

@@ -228,5 +228,5 @@ def _lines(poll: Poll, last_index: int, stream: bool) -> list[bytes]:
 def _index_of(line: bytes) -> int:
     try:
         return int(json.loads(line)["node"]["modifiedIndex"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return 0

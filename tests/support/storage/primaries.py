@@ -24,7 +24,7 @@ def fails(call: Callable[[], object]) -> bool:
     """Whether the call finds its database unavailable."""
     try:
         call()
-    except (BackendError, WALUnavailableError):
+    except BackendError, WALUnavailableError:
         return True
     return False
 

@@ -639,7 +639,7 @@ def _is_served(connection: HTTPSConnection) -> bool:
         connection.request("GET", "/version")
         with closing(connection.getresponse()) as response:
             return bool(response.read()) and response.status == 200
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         connection.close()
         return False
 

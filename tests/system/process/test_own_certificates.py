@@ -43,7 +43,7 @@ class OwnCertificatesTests(ServerCase):
             try:
                 connection.request(method, path)
                 return connection.getresponse().status
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 return None
 
     def test_who_is_let_in(self) -> None:

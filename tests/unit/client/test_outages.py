@@ -258,7 +258,7 @@ class LeadingTests(OutageCase):
     async def _ignore(running: Deferred[Any]) -> None:
         try:
             await running
-        except (RPCError, CancelledError):
+        except RPCError, CancelledError:
             return
 
 

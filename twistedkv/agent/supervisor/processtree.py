@@ -136,7 +136,7 @@ class ProcessTree:
         pid = -self.main.pid if self._has_group else self.main.pid
         try:
             os.kill(pid, 0)
-        except (ProcessLookupError, PermissionError):
+        except ProcessLookupError, PermissionError:
             return set()
         return {Process(pid, group=self.main.pid)}
 

@@ -350,7 +350,7 @@ class GatewayCall(Call):
         try:
             try:
                 message = next(self._incoming)
-            except (JSONError, StopIteration):
+            except JSONError, StopIteration:
                 self._incoming = None
                 if self.on_half_close is not None:
                     self.on_half_close()

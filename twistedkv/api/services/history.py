@@ -109,7 +109,7 @@ class AuthorsService:
             if then.total:
                 return any(then.chunks)
             before = yield from self.store.range(RangeRequest(key=key, revision=revision - 1, count_only=True))
-        except (CompactedError, RevisionGoneError):
+        except CompactedError, RevisionGoneError:
             return False
         return before.total > 0
 

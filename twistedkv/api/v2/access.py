@@ -191,7 +191,7 @@ class V2AccessControl:
     def _find(self, find: Callable[[V2Store, str], _T], name: str) -> _T | None:
         try:
             return find(self._store, name)
-        except (V2AuthError, V2Error):
+        except V2AuthError, V2Error:
             return None
         except ValueError as error:
             _log.error("invalid record of the v2 user or role {name}: {error}", name=name, error=error)

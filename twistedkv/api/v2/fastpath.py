@@ -32,7 +32,7 @@ def handler_for(
     if method in READS:
         try:
             return _Reads(keys, parse(method, path, query, fields, b""), guest_grant(method, path), fallback)
-        except (FormError, V2Error):
+        except FormError, V2Error:
             return fallback
     if method == "PUT" and not query and field_of(fields, "content-type") == FORM_TYPE:
         stored = stored_path(path)

@@ -162,7 +162,7 @@ def _files(pattern: Path) -> Iterator[Path]:
     """The files that match. Only the last part may have wildcards. Unlike :meth:`Path.glob`, does not hide errors."""
     try:
         names = os.listdir(pattern.parent)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return
     for name in fnmatch.filter(names, pattern.name):
         path = pattern.with_name(name)

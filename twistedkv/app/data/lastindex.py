@@ -42,7 +42,7 @@ class LastIndex(PeriodicTask):
         """Warn if the WAL ends before the recorded index. This is no error, because a restore may be intended."""
         try:
             before = int(self._path.read_bytes())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return
         if last_index < before:
             _log.warn(

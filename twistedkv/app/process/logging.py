@@ -135,7 +135,7 @@ class ProcessLog:
         try:
             descriptor = stream.fileno()
         # The program has replaced the stream by another object, or was started without it.
-        except (OSError, AttributeError):
+        except OSError, AttributeError:
             return stream
         if descriptor < 0:
             return stream

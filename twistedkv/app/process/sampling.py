@@ -131,7 +131,7 @@ class StackSampler:
     def _sample(self, number: int, frame: FrameType | None) -> None:
         try:  # noqa: SIM105 - suppress() is a call, which can raise these errors, too
             self._on_sample(_describe(frame))
-        except (RecursionError, MemoryError):  # These errors would be raised in the code that was interrupted.
+        except RecursionError, MemoryError:  # These errors would be raised in the code that was interrupted.
             pass
 
 

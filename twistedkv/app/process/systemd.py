@@ -70,7 +70,7 @@ def is_journal(stream: TextIO) -> bool:
     try:
         status = os.fstat(stream.fileno())
     # The program has replaced the stream by another object, or was started without it.
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return False
     return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
 

@@ -239,7 +239,7 @@ async def _are_closed(channel: Channel, urls: Sequence[str]) -> bool:
             connection = await connectProtocol(dialled, Protocol())
         except error.ConnectionRefusedError:
             continue
-        except (error.ConnectError, OSError, ValueError):
+        except error.ConnectError, OSError, ValueError:
             return False
         connection.transport.abortConnection()
         return False

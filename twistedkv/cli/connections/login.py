@@ -200,7 +200,7 @@ class _Login:
         name = await name_in_certificate(channel, self._settings.cert)
         try:
             await channel.unary(methods.USER_GET, pb.AuthUserGetRequest(name=name))
-        except (UserEmptyError, UserNotFoundError, PermissionDeniedError):
+        except UserEmptyError, UserNotFoundError, PermissionDeniedError:
             return False
         return True
 

@@ -76,7 +76,7 @@ def piped_password(read_line: Callable[[], bytes]) -> str | None:
         try:
             # If this succeeds, there is a terminal, although standard input is redirected.
             os.close(os.open(os.ctermid(), os.O_RDWR))
-        except (OSError, AttributeError):  # Windows lacks os.ctermid.
+        except OSError, AttributeError:  # Windows lacks os.ctermid.
             return os.fsdecode(read_line().rstrip(b"\r\n"))
     return None
 

@@ -95,6 +95,6 @@ def _health_of(endpoint: Endpoint, target: CommandTarget, timeout_s: float) -> _
         context = client_context(target.tls, ("http/1.1",), target.verify) if endpoint.secure else None
         connected = open_socket(endpoint, context, timeout_s)
         response = blocking_get(endpoint.host, endpoint.port, "/readyz", timeout_s=timeout_s, connected=connected)
-    except (OSError, CertificateError):
+    except OSError, CertificateError:
         return _Health.UNREACHABLE
     return _Health.READY if response.status == 200 else _Health.NOT_READY

@@ -135,7 +135,7 @@ async def _readable_parts(channel: Channel, prefix: bytes) -> list[tuple[bytes, 
 
     try:
         readable = await readable_ranges(_Login(channel, await user_of(channel, CommandTarget.of(current_settings()))))
-    except (PermissionDeniedError, UserNotFoundError):
+    except PermissionDeniedError, UserNotFoundError:
         return []
     first, last = prefix_range(prefix)
     parts = [(max(start, first), _earlier(end or start + b"\0", last)) for start, end in readable]

@@ -188,7 +188,7 @@ class PlanReview:
             raise  # Its message already says how far the plan has got.
         except QuotaExceededError as error:  # Repeating the command would not help.
             raise CommandError(f"stopped after {counted(done(), 'key')}: {error.text}", hint=_QUOTA_HINT) from None
-        except (Exception, KeyboardInterrupt):
+        except Exception, KeyboardInterrupt:
             # Say this even if no key is done: the server may have applied a request that it has not answered.
             if plan.count:
                 click.echo(f"Stopped after {counted(done(), 'key')}. Run the command again to continue.", err=True)

@@ -58,7 +58,7 @@ class BlockingCatalog(BlockingContext):
         """
         try:
             return self._read(lambda catalog: catalog.is_current)
-        except (KVError, TimeoutError):
+        except KVError, TimeoutError:
             return False
 
     def names(self) -> list[str]:

@@ -433,7 +433,7 @@ class BlockingMirror(BlockingContext, Mapping[Any, bytes]):  # See Mirror for wh
         """
         try:
             return self._current(self._timeout_s).is_current
-        except (KVError, TimeoutError):
+        except KVError, TimeoutError:
             return False
 
     def _new_mirror(self, client: Client, on_change: Callable[[Change], object] | None) -> Mirror:

@@ -57,7 +57,7 @@ def _current_context() -> object:
         # A task inherits the variables of its parent, but a token is only valid in the context that has created it.
         if identity.token is not None:
             _CURRENT.reset(identity.token)
-    except (ValueError, RuntimeError):
+    except ValueError, RuntimeError:
         identity = _ContextIdentity()
     identity.token = _CURRENT.set(identity)
     return identity

@@ -143,7 +143,7 @@ class Mirror(BaseMirror, Mapping[Any, bytes]):
             try:
                 if iscoroutine(result := on_change(change)):
                     await call_async(lambda: result, self._in_task)
-            except (Exception, asyncio.CancelledError):
+            except Exception, asyncio.CancelledError:
                 if not is_cancellation(Failure()):
                     log_failed_callback(change)
 

@@ -301,7 +301,7 @@ class SettingNode:
         text = self.text()
         try:
             return json.loads(text) if _JSON_START.match(text) else _NO_JSON  # A failure of the parser is slow.
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return _NO_JSON
 
 

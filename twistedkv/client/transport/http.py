@@ -172,7 +172,7 @@ class HTTPClient:
                 self._certificate = await connect_https(protocol, dialled, options, channel.reactor, timeout_s)
             else:
                 await dialled.connect(ProtocolFactory(lambda: protocol))
-        except (CancelledError, ConnectingCancelledError):
+        except CancelledError, ConnectingCancelledError:
             raise CancelledError from None
         except Exception as error:
             raise ConnectError.of(endpoint, error, channel.setting_names) from error

@@ -75,7 +75,7 @@ def _renews_automatically(file: str) -> bool:
         der = b64decode(text.partition(b"-----")[0])
         is_from_platform = OUR_AUTHORITY.encode() not in der and has_spiffe_id(der)
         return not is_from_platform and (_INVITED in der or check_file(file).exists())
-    except (OSError, ValueError):  # There is no certificate, or the attempt to connect reports this error.
+    except OSError, ValueError:  # There is no certificate, or the attempt to connect reports this error.
         return False
 
 
@@ -84,7 +84,7 @@ def _seconds_left(file: str) -> float:
 
     try:
         return x509.load_pem_x509_certificate(Path(file).read_bytes()).not_valid_after_utc.timestamp() - wall_time()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return inf
 
 

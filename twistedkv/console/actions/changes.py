@@ -89,7 +89,7 @@ async def _can_resume(channel: Channel, key: bytes, after: int) -> bool:
     """Whether the server still has the changes after a revision, and they are few enough to read them all."""
     try:
         response = await channel.unary(methods.RANGE, pb.RangeRequest(key=key, keys_only=True, revision=after))
-    except (CompactedError, FutureRevisionError):  # After a restore, the revision can be in the future.
+    except CompactedError, FutureRevisionError:  # After a restore, the revision can be in the future.
         return False
     return response.header.revision - after <= _MAX_MISSED
 

@@ -86,7 +86,7 @@ async def find_start(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
         oldest = max(created, known.oldest_revision)
         revision = await _first_since(channel, name, created, oldest)
         times = await times_of(channel, [revision])
-    except (NoTimesError, CompactedError):
+    except NoTimesError, CompactedError:
         return {"revision": "0", "time": 0, "isEarlier": False}
     time = times[revision].timestamp() if revision in times else 0
     return {"revision": str(revision), "time": time, "isEarlier": created < revision == oldest}

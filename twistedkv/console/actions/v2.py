@@ -25,7 +25,7 @@ async def has_v2_keys(session: ConsoleSession, parameters: Mapping[str, Any]) ->
     try:
         response = await _ask(session, "GET", "/v2/keys/")
         return response.status == 200 and bool(orjson.loads(response.body)["node"].get("nodes"))
-    except (KVError, ValueError, KeyError):
+    except KVError, ValueError, KeyError:
         return False
 
 

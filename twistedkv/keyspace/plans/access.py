@@ -160,7 +160,7 @@ class PermissionProbe:
     async def _readable(self, keys: Sequence[bytes], revision: int) -> Mapping[bytes, Found]:
         try:
             return await read_keys(self._channel, keys, revision)
-        except (PermissionDeniedError, TooManyOpsError):
+        except PermissionDeniedError, TooManyOpsError:
             if len(keys) == 1:
                 self.forbid(keys[0])
                 return {keys[0]: OmissionReason.FORBIDDEN}

@@ -235,7 +235,7 @@ class PeerLink:
         rtt_s = now_s - asked_s
         try:
             theirs_s = datetime.fromisoformat(orjson.loads(reply.body)["Now"]).timestamp()
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             _log.warn("{member:x} sent an invalid response to a probe", member=self._member_id)
             return
         drift_s = theirs_s - (self._context.wall_s() - rtt_s / 2)

@@ -115,5 +115,5 @@ def belongs_to_name(address: str, names: Sequence[str]) -> bool:
 def _addresses_of(name: str) -> set[str]:
     try:
         return {str(found[4][0]) for found in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)}
-    except (OSError, UnicodeError):  # A name that is too long for DNS cannot be encoded.
+    except OSError, UnicodeError:  # A name that is too long for DNS cannot be encoded.
         return set()

@@ -252,7 +252,7 @@ class DirectTransport(Protocol):
         """Read once. At the end of the stream Twisted takes over, reads it again and closes the connection."""
         try:
             data = self._recv(READ_BYTES)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return b""
         except OSError:
             self.lost(Failure(CONNECTION_LOST))  # Twisted gives the same reason.

@@ -254,7 +254,7 @@ def alternative_names(certificate: x509.Certificate) -> tuple[list[IPv4Address |
 
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
+    except x509.ExtensionNotFound, x509.DuplicateExtension, ValueError:
         return [], []
     addresses = names.get_values_for_type(x509.IPAddress)  # In an authority's constraints these may be networks.
     hosts = [ip for ip in addresses if isinstance(ip, IPv4Address | IPv6Address)]

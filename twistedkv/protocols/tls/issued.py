@@ -77,7 +77,7 @@ def key_id_in(certificate: bytes) -> str:
     """The ID of the key in a DER-encoded certificate; empty if there is no readable certificate."""
     try:
         return key_id(x509.load_der_x509_certificate(certificate).public_key())
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return ""
 
 

@@ -370,7 +370,7 @@ def _apply_if_valid(members: Membership, change: ConfChange) -> bool:
     """Apply a change like :meth:`twistedkv.state.apply.Applier.apply_conf_change`; returns whether it was valid."""
     try:
         members.check(change)
-    except (KVError, ValueError):
+    except KVError, ValueError:
         return False  # All members ignore an invalid change.
     members.apply(change)
     return True

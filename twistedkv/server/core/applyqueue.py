@@ -327,7 +327,7 @@ class ApplyQueue:
         header = self.header.field(revision, self.events.term)
         try:
             parts = [header, *(yield from self._while_awaited(request_id, body))]
-        except (ResponseTooLargeError, MemoryError):  # Other requests have taken the memory since it was proposed.
+        except ResponseTooLargeError, MemoryError:  # Other requests have taken the memory since it was proposed.
             if (waiter := self.waiters.take(request_id)) is not None:
                 waiter.fail(RPCError(Code.RESOURCE_EXHAUSTED, _RESPONSE_DROPPED.format(revision=revision)))
             return

@@ -250,7 +250,7 @@ class RaftDriver:
         """Replace the state with a snapshot. No batches are processed until this is done."""
         try:
             await self.installer.install(ready, snapshot, self.events.restored)
-        except (BackendError, KVError):
+        except BackendError, KVError:
             if self.lifecycle.stopped:
                 return
             raise

@@ -112,5 +112,5 @@ def _apply(applier: Applier, entry: Entry) -> None:
                 applier.apply(request)
             else:
                 applier.apply_v2(request)
-    except (KVError, V2Error, ValueError):
+    except KVError, V2Error, ValueError:
         return

@@ -110,7 +110,7 @@ def _content(file: IO[bytes], kind: str, name: str) -> Iterator[IO[bytes]]:
         else:
             try:
                 content = import_module(_MODULES[kind]).open(file)
-            except (KeyError, ImportError):
+            except KeyError, ImportError:
                 raise SnapshotDamagedError(
                     f"{name} was compressed or encrypted with {kind}; unpack it with that program first, or pipe its "
                     'output into this command and use "-" as the file'
@@ -157,7 +157,7 @@ def _explained(name: str, kind: str) -> Iterator[None]:
     """Explain the errors of the libraries, which have no common class."""
     try:
         yield
-    except (MissingKeyError, SnapshotDamagedError):
+    except MissingKeyError, SnapshotDamagedError:
         raise
     except RuntimeError as error:  # zipfile raises this for a password, or for a compression method that Python lacks.
         why = "it is encrypted" if "encrypted" in str(error) else error

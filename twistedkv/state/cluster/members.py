@@ -216,7 +216,7 @@ def _is_promotion(change: ConfChange) -> bool:
     """Whether the change promotes a learner (etcd membership.ConfigChangeContext)."""
     try:
         return bool(json.loads(change.context).get("isPromote", False))
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         return False
 
 

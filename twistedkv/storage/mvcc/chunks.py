@@ -30,7 +30,7 @@ try:
     _untrack: Callable[[object], object] = ctypes.PYFUNCTYPE(None, ctypes.py_object)(
         ("PyObject_GC_UnTrack", ctypes.pythonapi)
     )
-except (ImportError, AttributeError):  # This Python was built without ctypes; garbage collections then take longer.
+except ImportError, AttributeError:  # This Python was built without ctypes; garbage collections then take longer.
     _untrack = id
 
 

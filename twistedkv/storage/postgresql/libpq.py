@@ -176,7 +176,7 @@ class DriverConnection(psycopg.Connection[Any]):
         try:
             with closing(other):
                 result = _answer(other.pgconn, (_ACTIVITY + sessions).encode(), liveness.ANSWER_S)
-        except (TimeoutError, psycopg.OperationalError):  # A pooler accepts logins itself, even if it is full.
+        except TimeoutError, psycopg.OperationalError:  # A pooler accepts logins itself, even if it is full.
             return SessionStatus.HIDDEN
         except psycopg.Error:
             return SessionStatus.REFUSED

@@ -570,5 +570,5 @@ def parse_url(url: str) -> URL:
     """
     try:
         return make_url(url)
-    except (ArgumentError, ValueError):  # A ValueError means that the port is not a number.
+    except ArgumentError, ValueError:  # A ValueError means that the port is not a number.
         raise ValueError("it cannot be parsed") from None

@@ -41,7 +41,7 @@ def succeeds(call: Callable[[], object]) -> bool:
     """Whether a call gets through without an outage."""
     try:
         call()
-    except (BackendError, WALUnavailableError):
+    except BackendError, WALUnavailableError:
         return False
     return True
 

@@ -112,7 +112,7 @@ class Pod(ServerProcess):
                 connection.request("GET", "/readyz")
                 response = connection.getresponse()
                 text = response.read().decode()
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 return False
         return response.status == 503 and text.startswith("waiting") and reason in text
 
@@ -125,7 +125,7 @@ class Pod(ServerProcess):
             try:
                 connection.request("GET", probe["httpGet"]["path"])
                 return connection.getresponse().status == 200
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 return False
 
     def execute(self, command: Sequence[str]) -> subprocess.CompletedProcess[str]:

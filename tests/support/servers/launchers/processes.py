@@ -346,7 +346,7 @@ class ServerProcess:
         try:
             connection.request("GET", self.health_path)
             return connection.getresponse().status == 200
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
         finally:
             connection.close()

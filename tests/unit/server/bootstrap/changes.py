@@ -61,7 +61,7 @@ class Replay:
             assert isinstance(change, ConfChange)
             try:
                 self.members.check(change)
-            except (KVError, ValueError):
+            except KVError, ValueError:
                 change.node_id = 0
             else:
                 self.members.apply(change)

@@ -228,7 +228,7 @@ class AnswerTests(_Case):
         for parse in (parse_members, parse_versions):
             try:
                 parse(body)
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 continue
 
     def test_versions(self) -> None:

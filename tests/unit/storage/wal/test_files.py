@@ -341,7 +341,7 @@ class DamageTests(WALCase):
         self.files()[0].write_bytes(content[:where] + garbage + content[where + len(garbage) :])
         try:
             wal, recovered = WAL.open(self.directory, keyring=None)
-        except (WALDamagedError, DamagedEndError):
+        except WALDamagedError, DamagedEndError:
             return
         wal.close()
         everything = [entry for index in (1, 2, 3) for entry in entries(index, 1, size=index * 7)]

@@ -56,7 +56,7 @@ async def _campaign(inner: InnerCalls, request: election.CampaignRequest) -> byt
         if pair.value != request.value:
             try:
                 await _if_standing(inner, leader, [_put(leader, request.value)])
-            except (KVError, CancelledError):
+            except KVError, CancelledError:
                 inner.abandon(_if_standing(inner, leader, [_delete(leader)]))
                 raise
     # Unlike for a lock, etcd does not check at the end whether the candidate's own key still exists.

@@ -171,7 +171,7 @@ def methods_with_inner_calls(services: KeyServices, steps: Mapping[Method[Any, A
             request = call.method.request.FromString(call.message)
             try:
                 return await take(InnerCalls(services, call), request)
-            except (QuotaExceededError, RateLimitedError):
+            except QuotaExceededError, RateLimitedError:
                 raise
             except KVError as error:
                 if error.code is Code.PERMISSION_DENIED and services.on_denied is not None:

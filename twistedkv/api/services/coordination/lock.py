@@ -52,7 +52,7 @@ async def _lock(inner: InnerCalls, request: LockRequest) -> bytes:
         try:
             await inner.until_first(prefix, revision)
             left = await inner.ask(RANGE, mine.request_range)
-        except (KVError, CancelledError):
+        except KVError, CancelledError:
             inner.abandon(inner.ask(DELETE_RANGE, DeleteRangeRequest(key=key)))
             raise
         if not left.kvs:

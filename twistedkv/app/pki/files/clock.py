@@ -99,7 +99,7 @@ class _History:
                 candidate=date_of(fields["candidate"]),
                 is_confirmed=fields["is_confirmed"] is True,
             )
-        except (OSError, ValueError, TypeError, KeyError, OverflowError):
+        except OSError, ValueError, TypeError, KeyError, OverflowError:
             return None
 
 

@@ -229,7 +229,7 @@ def _issue_missing(
         wanted = [] if name == CLIENT_NAME else subject_names((*LOOPBACK, *hosts))
         try:
             old = read_certificate(pair)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             _write(pair, own_key(pair), issuers[0], name=name, hosts=wanted, now=now, days=days)
             continue
         issuer = next((issuer for issuer in issuers if is_signed_by(old, issuer.certificate)), issuers[0])
@@ -285,7 +285,7 @@ def _kept_chain(pair: KeyPairFiles, renewed: x509.Certificate) -> list[x509.Cert
     """The cross-certificates in the file, if they also fit the renewed certificate."""
     try:
         chain = read_chain(pair)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
     return chain if chain and is_signed_by(renewed, chain[0]) else []
 

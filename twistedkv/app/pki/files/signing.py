@@ -137,7 +137,7 @@ def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
     try:
         certificate.verify_directly_issued_by(authority)
     # The key, the name of the issuer, or the type of the key is wrong.
-    except (InvalidSignature, ValueError, TypeError):
+    except InvalidSignature, ValueError, TypeError:
         return False
     return True
 

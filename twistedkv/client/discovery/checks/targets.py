@@ -93,7 +93,7 @@ def parse_target(text: str, headers: Mapping[str, str], verify: bool | str | os.
         scheme = _SCHEMES[url.scheme]
         port = url.port or scheme.default_port
         host = (url.hostname or "").encode("idna").decode()
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise ValueError(f"the URL of a check must be like {_EXAMPLES}") from None
     if not host or not port:
         raise ValueError(f"the URL of a check needs a host and a port, as in {_EXAMPLES}")

@@ -258,7 +258,7 @@ class RegistrationWriter:
                     # A put needs the permission for all keys of its lease, so the fault is with another service.
                     self.abandon_leases()
                 raise
-        except (NoSpaceError, QuotaExceededError):
+        except NoSpaceError, QuotaExceededError:
             await self._delete_only()
             raise
 
@@ -273,7 +273,7 @@ class RegistrationWriter:
         request = TxnRequest(success=[RequestOp(request_txn=write.request) for write in batch])
         try:
             response = await self._channel.unary(TXN, request)
-        except (TooManyOpsError, RequestTooLargeError):  # The server has lower limits than usual.
+        except TooManyOpsError, RequestTooLargeError:  # The server has lower limits than usual.
             if len(batch) == 1:
                 self._due[batch[0].state] = self._due.pop(batch[0].state)  # The others go first next time.
                 raise

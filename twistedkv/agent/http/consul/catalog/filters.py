@@ -286,5 +286,5 @@ def _text(token: str) -> str:
 def _converted(value: str, kind: type) -> object:
     try:
         return _BOOLEANS[value.lower()] if kind is bool else kind(value)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise ValueError(f"{value!r} is not {'true or false' if kind is bool else 'a whole number'}") from None

@@ -99,7 +99,7 @@ class KeyTransaction:
         request = TxnRequest(success=[RequestOp(request_txn=each) for each in inner])
         try:
             return (await self._channel.unary(TXN, request)).header.revision
-        except (FutureRevisionError, LeaseNotFoundError):  # If a session has ended, its lease may be checked first.
+        except FutureRevisionError, LeaseNotFoundError:  # If a session has ended, its lease may be checked first.
             return None
 
     def _draft(self, before: KeyTable) -> Draft:

@@ -106,7 +106,7 @@ class ClusterSessions(PersistentTask):
             self._new.add(session_id)
             request = PutRequest(key=SESSIONS + session_id.encode(), value=session.encoded(), lease=leases[0])
             revision = (await self._channel.unary(PUT, request)).header.revision
-        except (KVError, CancelledError):
+        except KVError, CancelledError:
             self._new.discard(session_id)
             for lease in leases:
                 Deferred.fromCoroutine(revoke_lease(self._channel, lease)).addErrback(lambda _: None)
