@@ -9,8 +9,6 @@ HTTP API like ours, so in those rows it gets the same load through its gateway, 
 goes to standard output as Markdown, progress to standard error.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import subprocess

@@ -4,8 +4,6 @@ Each of 100 prefixes has ten keys and ten queries, each on its own connection. A
 write follows when the ten queries have their answers and have been sent again. Any other answer ends the benchmark.
 """
 
-from __future__ import annotations
-
 import json
 import select
 import statistics

@@ -4,8 +4,6 @@ The two sides of a row take turns, and the row shows the round with the median r
 client's process with all its threads. Programs run with bytecode caches, which the first, uncounted round writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import resource

@@ -4,8 +4,6 @@ The load generator runs on the same machine as the server, so it uses no reactor
 advance, and needs one read and one write of a socket for all requests in flight.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from time import perf_counter
 

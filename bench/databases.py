@@ -1,7 +1,5 @@
 """The database servers of the benchmarks. They sync every commit to disk, and are reached through a Unix socket."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """The etcd that the benchmarks compare with."""
 
-from __future__ import annotations
-
 from functools import cached_property
 
 from tests.support.etcd import V3_7

@@ -5,8 +5,6 @@ client's reads and the additional memory of the member, and fails if these excee
 time.
 """
 
-from __future__ import annotations
-
 import argparse
 import socket
 import struct

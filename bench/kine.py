@@ -1,7 +1,5 @@
 """kine, which gives Kubernetes a part of etcd's API on an SQL database; built once and kept outside the checkout."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -5,8 +5,6 @@ writes a :class:`Result` as JSON to standard output. It reads the server's CPU t
 measures.
 """
 
-from __future__ import annotations
-
 import base64
 import gc
 import itertools

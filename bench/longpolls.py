@@ -4,8 +4,6 @@ Everything is over HTTP/1.1 connections that are kept. A long poll has a connect
 it asks for the next one by ``waitIndex``, so that nothing is missed between two polls.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import urlsafe_b64encode
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The writes of Kubernetes: transactions that create an object, or update it if it still has the expected revision."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from time import perf_counter

@@ -4,8 +4,6 @@ The times include planning. While the folder is deleted, one client watches it, 
 again. As many other keys as the folder has are written before it comes back.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -4,8 +4,6 @@ Each row has a new member, so that no memory is left over from an earlier row. E
 whose memory is included. At the end all keys are written, and each poll must get its change.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -4,8 +4,6 @@ Run by ``python -m bench.replicas``. The leader is the only voter, or with ``--v
 replicas yet while it serves the clients itself. All connections use TLS.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import sys

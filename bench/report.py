@@ -1,7 +1,5 @@
 """The results of the benchmark as Markdown tables."""
 
-from __future__ import annotations
-
 import os
 import platform
 import re

@@ -1,7 +1,5 @@
 """The HTTP API under load: its requests, and long polls. ``longpolls.py`` has the same for the v2 API."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """``tkv service`` and ``tkv render`` with 10,000 instances of 500 services. Run by ``python -m bench.services``."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

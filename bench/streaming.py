@@ -3,8 +3,6 @@
 :class:`FanOut` is for the long polls of the v2 API and the HTTP API as well (``longpolls.py``, ``rest.py``).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from time import perf_counter

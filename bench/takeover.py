@@ -4,8 +4,6 @@ Run by ``make takeover`` or ``python -m bench.takeover``. It fails if that takes
 if a key has a wrong value.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import time

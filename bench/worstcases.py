@@ -4,8 +4,6 @@ The limits are many times the usual figures. They detect an algorithm that has b
 longer runs in slices.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Create a throwaway CA and certificates in this directory, for tests and demos: ``python certs/make.py [host …]``."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from argparse import ArgumentParser

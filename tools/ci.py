@@ -3,8 +3,6 @@
 ``.ci/run`` and ``make test-all`` use it. It needs only the standard library, because its first step installs the rest.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -6,8 +6,6 @@ for developers. None of them writes a library beside the sources, where it would
 hatch-mypyc is not used because it has had no release since 2023.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -1,7 +1,5 @@
 """``python -m tools.configuration`` prints ``docs/configuration.md`` with new tables of options."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

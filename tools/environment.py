@@ -4,8 +4,6 @@
 system's pip downloads pip. Nothing is installed outside the environment.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """``python -m tools.etcdflags`` writes ``tools/etcdflaglist.py`` from ``etcd --help``."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

@@ -4,8 +4,6 @@ Each target has a process of its own. atheris guides it by coverage, if it is in
 some versions of Python. Otherwise hypothesis damages valid inputs at random. What fails is printed, with the input.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import subprocess

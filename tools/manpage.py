@@ -1,7 +1,5 @@
 """``python -m tools.manpage`` prints ``man/twistedkv.1``, the man page of the server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -7,8 +7,6 @@ The messages are registered in our own descriptor pool (``twistedkv.pb.pool``). 
 collide with those of any etcd client library in the same process.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

@@ -4,8 +4,6 @@ The generator takes one folder, but the pages also link to files outside of ``do
 checkout, so the same links work in both.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The exit statuses of ``tkv``, and the errors that end a command with one."""
 
-from __future__ import annotations
-
 import os
 from enum import IntEnum
 

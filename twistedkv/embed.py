@@ -1,7 +1,5 @@
 """A member inside an application: ``embed.member(data_dir="/var/lib/mine")`` is a Twisted service."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from inspect import Parameter, Signature
 from os import PathLike

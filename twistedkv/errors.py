@@ -4,8 +4,6 @@ The codes and messages are those of etcd's ``api/v3rpc/rpctypes/error.go``; clie
 :mod:`twistedkv.protocols.status` turns these exceptions into gRPC responses.
 """
 
-from __future__ import annotations
-
 import re
 from enum import IntEnum, StrEnum
 from typing import ClassVar, Final

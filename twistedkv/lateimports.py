@@ -4,8 +4,6 @@ An upgrade replaces the files under a running process. A module that is imported
 than the rest, or no longer exists.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Collection
 from importlib import import_module

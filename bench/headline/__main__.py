@@ -5,8 +5,6 @@ does so for both, and the next pair begins with the other server. The tables go 
 standard error. Tables whose members are apart need root, to create network namespaces.
 """
 
-from __future__ import annotations
-
 import argparse
 import shelve
 import sys

@@ -1,7 +1,5 @@
 """Many calls that start at once, through etcd's Go client, beside a lease that must survive them."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

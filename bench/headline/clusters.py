@@ -1,7 +1,5 @@
 """The servers that are compared, and their clusters."""
 
-from __future__ import annotations
-
 import base64
 import os
 import secrets

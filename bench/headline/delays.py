@@ -4,8 +4,6 @@ The threads that this module starts end with the process. It is meant for one th
 :func:`tests.support.servers.faults.network.run_in_new_network` has started.
 """
 
-from __future__ import annotations
-
 import ctypes  # noqa: TID251 - only for system calls
 import fcntl
 import os

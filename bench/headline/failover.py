@@ -1,7 +1,5 @@
 """One failover: clients write through the followers while the leader is killed or cut off."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Thousands of Go clients: all their handshakes at once, and their leases during a rolling restart."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

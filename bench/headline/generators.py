@@ -1,7 +1,5 @@
 """Two load generators from other projects: nghttp2's ``h2load``, and etcd's ``benchmark``."""
 
-from __future__ import annotations
-
 import math
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The CPU time of a cluster that is idle, or serves a few reads a second. Most clusters spend most of their time so."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from threading import Event

@@ -4,8 +4,6 @@ The two clients are processes with different certificates. Every few millisecond
 and waits for the event of its watch.
 """
 
-from __future__ import annotations
-
 import gc
 import itertools
 import multiprocessing

@@ -1,7 +1,5 @@
 """The runs of two servers as Markdown tables, and as a chart."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """One run under load: a new cluster, a warm-up, the load, and the work that the load leaves behind."""
 
-from __future__ import annotations
-
 import resource
 import time
 from collections.abc import Sequence

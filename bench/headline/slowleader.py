@@ -1,7 +1,5 @@
 """The latency of writes at a healthy follower, some time after the leader has become slow."""
 
-from __future__ import annotations
-
 import random
 import statistics
 import time

@@ -1,7 +1,5 @@
 """Writes by where a member keeps its data, and by kine on the same database server; see :mod:`bench.databases`."""
 
-from __future__ import annotations
-
 import atexit
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What is measured: the rows and columns of each table."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final

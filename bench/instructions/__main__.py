@@ -3,8 +3,6 @@
 The last line has the form of trial's, so that ``tools/ci.py`` counts each figure as a test.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import shutil

@@ -5,8 +5,6 @@ the Puts, because a busy leader sends the entries to a follower without clients 
 the heartbeats and the writes to the database, but not its index by key.
 """
 
-from __future__ import annotations
-
 import shutil
 import socket
 from collections.abc import Iterator, Sequence

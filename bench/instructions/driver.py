@@ -1,7 +1,5 @@
 """Starts the processes that are counted, connects clients to them, and lets all sides take turns."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

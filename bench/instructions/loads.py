@@ -1,7 +1,5 @@
 """The requests that are counted. Every response is checked, so that a member cannot get faster by being wrong."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The member that is counted. It has the services of a real process, but one thread, and runs only when told to."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable, Mapping

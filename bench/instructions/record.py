@@ -4,8 +4,6 @@ A figure holds only for the same interpreter, libraries and processor. Anywhere 
 figures is counted again, and takes their place.
 """
 
-from __future__ import annotations
-
 import json
 import platform
 import sqlite3

@@ -10,8 +10,6 @@ answers each with a line. Until the member serves clients, each line is ``starti
 - ``mark`` writes what was counted so far to a file, and answers with the file's name.
 """
 
-from __future__ import annotations
-
 import json
 import operator
 import os

@@ -5,8 +5,6 @@ Markdown, progress to standard error. The exit status is 1 after a wrong answer 
 an election or an expired lease, or has exceeded the limits of a start.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

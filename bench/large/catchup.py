@@ -1,7 +1,5 @@
 """A follower that has missed more than the leader's log has."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

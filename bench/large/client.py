@@ -1,7 +1,5 @@
 """The benchmark's clients: grpcio for single calls of any size, and cheaper connections for many calls or watches."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial

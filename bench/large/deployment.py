@@ -1,7 +1,5 @@
 """The running members of one data set, and the measurement of what they do."""
 
-from __future__ import annotations
-
 import http.client
 import shlex
 import signal

@@ -1,7 +1,5 @@
 """Directories of the HTTP API with a million keys, and small ones that give the same answers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A long history of few keys."""
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Many small keys, on one member and on three."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from collections.abc import Sequence
 from dataclasses import replace

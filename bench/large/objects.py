@@ -1,7 +1,5 @@
 """Stores of a gigabyte: objects like those of Kubernetes, and values of several megabytes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple

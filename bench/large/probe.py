@@ -5,8 +5,6 @@ does not have to wait for an earlier write. It is sent whenever the member has s
 and a stall can be about 10 ms longer than measured.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

@@ -1,7 +1,5 @@
 """Keeps the results in a file, shows them as Markdown tables, and says which of them fail the run."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict

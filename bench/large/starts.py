@@ -1,7 +1,5 @@
 """The time and the memory that a start and a small compaction take with many keys."""
 
-from __future__ import annotations
-
 from array import array
 from contextlib import closing
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Reads the CPU time and the memory of other processes."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A large tree of the v2 API."""
 
-from __future__ import annotations
-
 from functools import cached_property
 from random import Random
 

@@ -1,7 +1,5 @@
 """``tkv service serve`` as the Consul agent of an application."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Patroni's nodes, each with its PostgreSQL server."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

@@ -4,8 +4,6 @@
 and micromamba.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

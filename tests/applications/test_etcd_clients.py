@@ -1,7 +1,5 @@
 """Go's client and Patroni connect as ``docs/etcd-clients.md`` shows."""
 
-from __future__ import annotations
-
 import shutil
 
 import yaml

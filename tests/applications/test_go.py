@@ -1,7 +1,5 @@
 """A program with Consul's own Go library, ``github.com/hashicorp/consul/api``."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

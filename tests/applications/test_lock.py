@@ -1,7 +1,5 @@
 """``consul lock`` on several agents."""
 
-from __future__ import annotations
-
 import subprocess
 from itertools import accumulate
 

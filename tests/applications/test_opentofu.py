@@ -1,7 +1,5 @@
 """OpenTofu keeps and locks its state through the agent."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

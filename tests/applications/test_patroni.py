@@ -1,7 +1,5 @@
 """Patroni elects its primary through the agents."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 

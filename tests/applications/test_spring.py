@@ -1,7 +1,5 @@
 """Spring Boot applications with Spring Cloud Consul. Its releases 4 and 5 have different HTTP clients."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from contextlib import closing

@@ -1,7 +1,5 @@
 """consul-template, which renders a file again whenever one of its blocking queries returns a change."""
 
-from __future__ import annotations
-
 from tests.applications.agent import HOST, SERVICE_COMMAND, TOKEN, AgentCase
 from tests.applications.programs import consul_template
 from tests.support.servers.launchers.cluster import until

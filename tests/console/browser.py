@@ -1,7 +1,5 @@
 """Opens the console in a real browser."""
 
-from __future__ import annotations
-
 import atexit
 import tempfile
 from asyncio import AbstractEventLoop, _get_running_loop, _set_running_loop

@@ -4,8 +4,6 @@
 ``trial tests.console.pictures.AllViews``, which writes to ``build/pictures/``.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What everybody needs to use the console: names of controls, and no sideways scrolling."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from playwright.sync_api import Page, expect

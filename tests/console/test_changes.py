@@ -1,7 +1,5 @@
 """How the page follows changes of keys."""
 
-from __future__ import annotations
-
 import re
 
 from playwright.sync_api import APIResponse, Route, expect

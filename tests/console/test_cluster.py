@@ -1,7 +1,5 @@
 """The members of a cluster in the console."""
 
-from __future__ import annotations
-
 import json
 import re
 

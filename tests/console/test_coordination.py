@@ -1,7 +1,5 @@
 """Leases, locks and elections in the console."""
 
-from __future__ import annotations
-
 from playwright.sync_api import expect
 
 from tests.console.browser import SharedServerCase

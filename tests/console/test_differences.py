@@ -1,7 +1,5 @@
 """The page shows each difference between two values, and hides each value that contains a secret."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from typing import Any
 

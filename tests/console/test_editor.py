@@ -1,7 +1,5 @@
 """A key's page: the editor, unsaved edits, the clipboard, files and secrets."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The HTTP API in a real browser: its ``EventSource``, its cache, and what pages can do with stored values."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread

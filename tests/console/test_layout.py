@@ -1,7 +1,5 @@
 """Where things are on the page of a folder, and the controls that keep it short."""
 
-from __future__ import annotations
-
 from playwright.sync_api import expect
 
 from tests.console.browser import NARROW, WIDE, SharedServerCase

@@ -1,7 +1,5 @@
 """The site of the manual, which ``make docs`` has built, in a browser."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer

@@ -1,7 +1,5 @@
 """The console that a member serves with --enable-ui."""
 
-from __future__ import annotations
-
 from playwright.sync_api import Page, expect
 
 from tests.console.browser import BrowserCase

@@ -1,7 +1,5 @@
 """Creating, copying, renaming and deleting keys, also those of the v2 API."""
 
-from __future__ import annotations
-
 from playwright.sync_api import expect
 
 from tests.console.browser import BrowserCase, SharedServerCase

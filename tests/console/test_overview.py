@@ -1,7 +1,5 @@
 """The first page, the health in the header, services, and what protects the cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import UTC, datetime, timedelta

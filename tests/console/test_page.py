@@ -1,7 +1,5 @@
 """The page as a whole: several tabs, outages and streams."""
 
-from __future__ import annotations
-
 from signal import SIGINT
 
 from playwright.sync_api import expect

@@ -1,7 +1,5 @@
 """The view of quotas, and writes that a quota refuses."""
 
-from __future__ import annotations
-
 from playwright.sync_api import Locator, expect
 
 from tests.console.browser import NARROW, BrowserCase

@@ -1,7 +1,5 @@
 """The search in values, values that look like secrets, and the authors of changes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from playwright.sync_api import expect

@@ -1,7 +1,5 @@
 """The tree and the list of keys."""
 
-from __future__ import annotations
-
 from playwright.sync_api import expect
 
 from tests.console.browser import NARROW, SharedServerCase

@@ -1,7 +1,5 @@
 """Users, roles and permissions in the console."""
 
-from __future__ import annotations
-
 from playwright.sync_api import Locator, Page, expect
 
 from tests.console.browser import BrowserCase

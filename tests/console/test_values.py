@@ -1,7 +1,5 @@
 """The value of a key, its editor and its history."""
 
-from __future__ import annotations
-
 import json
 import re
 

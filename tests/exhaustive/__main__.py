@@ -1,7 +1,5 @@
 """Checks bounds, and prints their numbers of states or the shortest trace of a violation."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import nullcontext
 

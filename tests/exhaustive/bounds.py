@@ -1,7 +1,5 @@
 """The limits of each search: the members, their first state, and the actions that may happen."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Tests that search bounds, for ``make test-slow`` and ``make test-long``."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.exhaustive.bounds import Bound

@@ -4,8 +4,6 @@ The comparison follows every attribute of every object. So a new field of Raft's
 here, and a value of an unknown type is an error. Only the fields in :data:`IGNORED` are left out.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Hashable
 from dataclasses import is_dataclass

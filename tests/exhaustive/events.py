@@ -7,8 +7,6 @@ Reduction: a member does its work after each event, unless it waits for a slow d
 several messages while its disk is idle. This hides faults that need such a batch.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from tests.exhaustive.invariants import Fact, ReadBegan, Stopped

@@ -1,7 +1,5 @@
 """Faults in ``raft/`` that the search must find. Each takes one safeguard away, as in the simulation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, NamedTuple

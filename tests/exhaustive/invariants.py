@@ -3,8 +3,6 @@
 A fact stays true once it has happened. So each invariant is a pair of facts that must not both occur in one run.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from twistedkv.raft.messages import Entry, Message

@@ -1,7 +1,5 @@
 """One member: a real :class:`RaftNode`, its disk, and the loop of ``server/core/raftdriver.py`` without its I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from typing import NamedTuple
 

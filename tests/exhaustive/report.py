@@ -1,7 +1,5 @@
 """Checks a bound, and puts the result into words."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from tests.exhaustive import events

@@ -13,8 +13,6 @@ disables a step. But a group can also contain combinations that no run reaches. 
 and :mod:`tests.exhaustive.trace` looks for a real run. If there is none, the outline needs another field.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

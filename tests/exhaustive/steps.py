@@ -4,8 +4,6 @@ Reduction: each event is run only once for each state of a member. This hides no
 or network of its own, so equal states and events have equal results.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator

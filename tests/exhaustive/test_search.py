@@ -1,7 +1,5 @@
 """The search leaves out no state, and does not pass without a result."""
 
-from __future__ import annotations
-
 import pickle
 from random import Random
 

@@ -4,8 +4,6 @@ Reduction: a state is skipped if the members have been in the same states earlie
 hides nothing, because a further fact neither disables a step nor prevents a violation.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from typing import NamedTuple
 

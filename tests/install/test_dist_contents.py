@@ -1,7 +1,5 @@
 """The packages of ``make dist`` have the files of the project, and no others."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import tarfile

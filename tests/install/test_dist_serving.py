@@ -1,7 +1,5 @@
 """The packages of ``make dist`` and a git URL each install a working server. These tests download packages."""
 
-from __future__ import annotations
-
 import ssl
 import sys
 from pathlib import Path

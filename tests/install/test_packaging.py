@@ -1,7 +1,5 @@
 """The package can be installed, is found by twistd, and can be uninstalled. These tests download packages."""
 
-from __future__ import annotations
-
 import atexit
 import contextlib  # trial takes a name `suppress` in a module for its own
 import json

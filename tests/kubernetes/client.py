@@ -1,7 +1,5 @@
 """A small client of Kubernetes' HTTP API, for several threads."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

@@ -4,8 +4,6 @@ All programs share one CA, and everybody with a certificate of it may do everyth
 than 127.0.0.1.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@
 needs ``micromamba``, ``mamba`` or ``conda``. It also builds Kubernetes' tests of its storage, which needs Go.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A real API server accepts the Helm chart."""
 
-from __future__ import annotations
-
 from tests.kubernetes.client import KubernetesClient
 from tests.kubernetes.processes import ApiServerProcess, kubeconfig
 from tests.support.servers.cases.case import ServerCase

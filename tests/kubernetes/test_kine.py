@@ -1,7 +1,5 @@
 """A cluster that has run on kine continues on twistedkv after ``storage import --kine``."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

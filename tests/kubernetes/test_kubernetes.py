@@ -3,8 +3,6 @@
 Each class runs the same tests on another store. One of the stores is etcd.
 """
 
-from __future__ import annotations
-
 import atexit
 import threading
 from collections.abc import Callable, Iterable, Sequence

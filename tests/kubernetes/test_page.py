@@ -1,7 +1,5 @@
 """The commands in ``docs/kubernetes.md`` work as printed, except for ports and the database."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

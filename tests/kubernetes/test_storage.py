@@ -6,8 +6,6 @@ start etcd through its package ``embed``. ``storage/embed`` replaces that packag
 ``TestCompact`` allows 100 ms for a transaction and a compaction, so it can fail on a busy machine.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

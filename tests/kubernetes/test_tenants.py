@@ -5,8 +5,6 @@ and write ``/NAME/``. The API server gets that prefix, and does not compact. Sou
 ``internal/datastore/etcd.go`` and ``internal/builders/controlplane/deployment.go``.
 """
 
-from __future__ import annotations
-
 from copy import copy
 from dataclasses import replace
 from itertools import count

@@ -1,7 +1,5 @@
 """MySQL or MariaDB for the tests of the log that all servers share."""
 
-from __future__ import annotations
-
 import atexit
 import shutil
 from contextlib import suppress

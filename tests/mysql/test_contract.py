@@ -1,7 +1,5 @@
 """The contract of all backends, on MariaDB or MySQL."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

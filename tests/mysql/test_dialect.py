@@ -1,7 +1,5 @@
 """Connecting to MariaDB or MySQL, the first start, and lost sessions."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from typing import Any

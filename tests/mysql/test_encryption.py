@@ -1,7 +1,5 @@
 """Encryption at rest with the data and the log in MariaDB or MySQL."""
 
-from __future__ import annotations
-
 from tests.mysql.logcase import ScratchDatabase
 from tests.support.security.encryption import NEW
 from tests.support.servers.cases.encryption import EncryptionCase

@@ -1,7 +1,5 @@
 """Tables from different moments in MySQL or MariaDB."""
 
-from __future__ import annotations
-
 from tests.mysql.logcase import ScratchDatabase
 from tests.support.members.repair import RepairCase
 from tests.support.servers.launchers.mysql import OnMySQL

@@ -1,7 +1,5 @@
 """Rows that are written with prepared statements, and with text if that is not possible."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Values near ``max_allowed_packet``, and tables that are rebuilt beside a reader."""
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 

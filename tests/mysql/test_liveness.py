@@ -1,7 +1,5 @@
 """A MySQL server or a proxy that hangs."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Small reads of old revisions in MySQL."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.servers.launchers.mysql import OnMySQL

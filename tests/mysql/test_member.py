@@ -1,7 +1,5 @@
 """A real member, and the commands for its database."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.support.clientside.clirunner import CliRunner

@@ -1,7 +1,5 @@
 """Passwords for MySQL and MariaDB from a command."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.mysql.logcase import ScratchDatabase

@@ -1,7 +1,5 @@
 """A URL with two MariaDB or MySQL servers whose roles change."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The ways in which the wait for a semi-synchronous replica ends without its confirmation."""
 
-from __future__ import annotations
-
 import atexit
 import contextlib  # trial takes a name "suppress" in a module for its own
 from concurrent.futures import Future, ThreadPoolExecutor

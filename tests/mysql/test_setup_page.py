@@ -1,7 +1,5 @@
 """The commands for MySQL in ``docs/databases.md`` work."""
 
-from __future__ import annotations
-
 from tests.support.manual.documentation import DocumentationCase, blocks
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.mysql import Server, run

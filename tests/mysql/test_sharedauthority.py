@@ -1,7 +1,5 @@
 """Several processes of a member that creates its own certificates have the same CA."""
 
-from __future__ import annotations
-
 from tests.mysql.logcase import OnServer
 from tests.support.servers.cases.sharedauthority import SharedAuthorityMixin
 

@@ -1,7 +1,5 @@
 """The space and the quota of a database in MySQL."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.servers.cases.case import ServerCase

@@ -1,7 +1,5 @@
 """A member in MySQL or MariaDB with a standby."""
 
-from __future__ import annotations
-
 from tests.mysql.logcase import LogServer
 from tests.support.load.standbycase import RestartMixin, StandbyCase, SuspendedProcessMixin, TakeoverMixin
 

@@ -1,7 +1,5 @@
 """The views, and the queries of ``docs/sql.md``, on MySQL or MariaDB."""
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 

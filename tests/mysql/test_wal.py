@@ -1,7 +1,5 @@
 """The Raft log in a table of MySQL or MariaDB."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from tests.mysql.logcase import OnServer

@@ -1,7 +1,5 @@
 """PostgreSQL for the tests of the log that all servers share."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Members that keep everything in PostgreSQL, also their WAL."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

@@ -1,7 +1,5 @@
 """An empty schema for each test, on the server that all tests of the process share."""
 
-from __future__ import annotations
-
 from tests.support.servers.launchers.postgresql import connect, new_schema
 from tests.support.storage.databases import OnDatabase, Rows
 from twistedkv.storage.postgresql.dialect import PostgreSQL

@@ -1,7 +1,5 @@
 """A PostgreSQL server that crashes, returns to an earlier state, or has other users."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """The Helm chart's standby pair."""
 
-from __future__ import annotations
-
 import base64
 import os
 

@@ -1,7 +1,5 @@
 """A cluster's life on several machines, with the default settings and the commands that the product prints."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

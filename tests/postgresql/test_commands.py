@@ -1,7 +1,5 @@
 """``storage copy``, ``storage check`` and ``snapshot restore`` with PostgreSQL."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from errno import ENOSPC

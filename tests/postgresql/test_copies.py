@@ -1,7 +1,5 @@
 """PostgreSQL's own ways to copy a member's database, logical replication and dumps, also after an earlier release."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from psycopg.errors import InsufficientPrivilege

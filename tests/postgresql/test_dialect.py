@@ -1,7 +1,5 @@
 """The SQL backend on PostgreSQL: the contract, migrations, locks, lost connections and query plans."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import psycopg

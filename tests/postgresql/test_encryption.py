@@ -1,7 +1,5 @@
 """Encryption at rest with the data, the log and the CA in PostgreSQL."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.postgresql.membercase import DisklessProcess, LogInStorageCase

@@ -1,7 +1,5 @@
 """The HTTP API of a member in PostgreSQL that has a standby."""
 
-from __future__ import annotations
-
 from tests.support.clients.curl import WANTS_EVENTS
 from tests.support.load.standbycase import StandbyCase
 from tests.support.servers.cases.httpapi import CREATE_ONLY, HTTPCase, if_match, when_available

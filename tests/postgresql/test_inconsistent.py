@@ -1,7 +1,5 @@
 """Tables from different moments in PostgreSQL."""
 
-from __future__ import annotations
-
 from tests.postgresql.schemacase import OnPostgreSQL
 from tests.support.members.repair import RepairCase
 from tests.support.storage.inconsistent import ServerInconsistentTablesCases

@@ -1,7 +1,5 @@
 """The check of a database finds each kind of damage in PostgreSQL, also in the WAL."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

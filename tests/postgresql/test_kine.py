@@ -1,7 +1,5 @@
 """``storage import --kine`` from PostgreSQL."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.postgresql.schemacase import OnPostgreSQL

@@ -1,7 +1,5 @@
 """Answers of PostgreSQL that are easy to miss, calls that hang, and the choice of the server."""
 
-from __future__ import annotations
-
 import os
 import socket
 from concurrent.futures import ThreadPoolExecutor

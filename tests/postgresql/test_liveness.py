@@ -1,7 +1,5 @@
 """A PostgreSQL server, one of its processes, or a proxy that hangs."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import signal

@@ -1,7 +1,5 @@
 """What a standby sees of the process that has locked the database. Sessions of the test take its place."""
 
-from __future__ import annotations
-
 import time
 
 import psycopg

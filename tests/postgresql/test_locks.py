@@ -1,7 +1,5 @@
 """Members in schemas of one database. Sessions of the test do what earlier releases did."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Members that keep everything in PostgreSQL, also their Raft log, and lose their own disk whenever they are killed."""
 
-from __future__ import annotations
-
 import time
 from random import Random
 

@@ -1,7 +1,5 @@
 """Commands for stopped members and snapshots, when the Raft log is in PostgreSQL."""
 
-from __future__ import annotations
-
 from tests.postgresql.membercase import DisklessProcess, LogInStorageCase
 from tests.support.servers.launchers.postgresql import connect
 from tests.support.servers.launchers.processes import ServerProcess

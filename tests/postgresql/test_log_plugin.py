@@ -1,7 +1,5 @@
 """The plugin with a log in ``examples/plugins``. ``tests/long/databases/test_log_plugin.py`` has more cases."""
 
-from __future__ import annotations
-
 from tests.support.servers.cases.logplugin import LogPluginCase, LogPluginMixin
 
 

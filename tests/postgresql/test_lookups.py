@@ -1,7 +1,5 @@
 """Small reads of old revisions in PostgreSQL."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.postgresql.schemacase import OnPostgreSQL

@@ -1,7 +1,5 @@
 """Members whose data is moved to PostgreSQL and back, or whose database is not the one that they had."""
 
-from __future__ import annotations
-
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 

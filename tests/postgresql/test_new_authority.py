@@ -1,7 +1,5 @@
 """A member with a standby replaces its CA and revokes certificates."""
 
-from __future__ import annotations
-
 import shutil
 
 from tests.long.certificates.managedcase import ManagedCase, Member, certificates_in

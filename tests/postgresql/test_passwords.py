@@ -1,7 +1,5 @@
 """Passwords for PostgreSQL from a command."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.servers.cases.passwords import PasswordCommandMixin

@@ -1,7 +1,5 @@
 """The server plugin in ``examples/plugins``, whose dialect has the portable defaults, with two foreign drivers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """PostgreSQL behind PgBouncer, in the supported mode and in the one that members reject."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import time

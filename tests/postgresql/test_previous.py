@@ -1,7 +1,5 @@
 """The query for previous rows in PostgreSQL."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.postgresql.schemacase import OnPostgreSQL

@@ -1,7 +1,5 @@
 """A URL with two PostgreSQL servers whose roles change."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

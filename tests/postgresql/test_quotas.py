@@ -1,7 +1,5 @@
 """The records of quotas in PostgreSQL."""
 
-from __future__ import annotations
-
 from tests.postgresql.membercase import LogInStorageCase
 from tests.support.storage.quotas import StoredQuotaCase
 

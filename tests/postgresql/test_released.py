@@ -1,7 +1,5 @@
 """A database of a released version can be opened."""
 
-from __future__ import annotations
-
 import subprocess
 
 from tests.support.programs import require

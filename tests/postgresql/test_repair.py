@@ -1,7 +1,5 @@
 """Members with their data in PostgreSQL, where a damaged database cannot be set aside."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.postgresql.membercase import LogInStorageCase

@@ -1,7 +1,5 @@
 """A member uses the tables of one schema, whatever else ``search_path`` leads to."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """``tkv setup --storage``."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The commands for PostgreSQL in ``docs/databases.md`` and its reference page work."""
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 from urllib.parse import urlencode

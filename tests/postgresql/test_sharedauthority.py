@@ -1,7 +1,5 @@
 """Several processes of a member that creates its own certificates have the same CA."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from sqlalchemy import URL

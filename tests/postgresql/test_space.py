@@ -1,7 +1,5 @@
 """The space and the quota of a database in PostgreSQL."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.postgresql.schemacase import OnPostgreSQL

@@ -1,7 +1,5 @@
 """A member in PostgreSQL with a standby: what happens when the process that serves is killed, stopped or suspended."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

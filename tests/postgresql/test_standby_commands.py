@@ -1,7 +1,5 @@
 """What commands report about a standby."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.clients.twistedkvctl import CommandCase

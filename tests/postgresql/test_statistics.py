@@ -1,7 +1,5 @@
 """The work of PostgreSQL does not depend on its statistics about the tables."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """What operators see of a member whose writes to PostgreSQL neither return nor fail."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.clients.twistedkvctl import CommandCase

@@ -1,7 +1,5 @@
 """PostgreSQL databases that a member cannot use. The error is one line that says what to do, without passwords."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 from traceback import format_exception

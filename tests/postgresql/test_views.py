@@ -1,7 +1,5 @@
 """The views, and the queries of ``docs/sql.md``, on PostgreSQL."""
 
-from __future__ import annotations
-
 import re
 
 from psycopg.errors import InsufficientPrivilege

@@ -1,7 +1,5 @@
 """The Raft log in a table of PostgreSQL: the contract, lost sessions, and other processes that take it over."""
 
-from __future__ import annotations
-
 from sqlalchemy import text
 
 from tests.postgresql.logcase import OnServer

@@ -1,7 +1,5 @@
 """How a member finds its WAL in PostgreSQL, and how the WAL gets there."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 If a single seed fails, its last events are shown. A range is shared between all cores.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -1,7 +1,5 @@
 """The machines of a simulated cluster, their options, and how they come to be members."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A cluster without faults, whose members are 100 ms apart. Clients are next to their member."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any

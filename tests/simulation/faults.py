@@ -4,8 +4,6 @@ Processes crash, pause or lose their power. The network is cut. Logs, databases 
 on one machine or on all at once. Data is damaged, and clocks jump.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any, Protocol

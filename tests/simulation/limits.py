@@ -1,7 +1,5 @@
 """Lowers the member's limits and intervals, so that a short run with small values reaches them."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from twisted.python.monkey import MonkeyPatcher

@@ -4,8 +4,6 @@ Random faults are short and overlap, so they cannot show that. During an ordeal,
 does with the healthy members what a program with a lock does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NamedTuple

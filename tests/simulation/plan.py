@@ -1,7 +1,5 @@
 """The random parameters of a run, which are chosen before it starts."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from random import Random
 

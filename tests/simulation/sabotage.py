@@ -1,7 +1,5 @@
 """Faulty members, each of which breaks one guarantee. Tests check that the simulation detects them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from copy import copy

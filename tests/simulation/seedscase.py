@@ -1,7 +1,5 @@
 """A base class for tests that run the simulation."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from pathlib import Path

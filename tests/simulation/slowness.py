@@ -1,7 +1,5 @@
 """Ways in which a member can be slow. Each lasts until its machine is repaired."""
 
-from __future__ import annotations
-
 RETRANSMISSION_S = 0.2
 
 

@@ -1,7 +1,5 @@
 """A follower that catches up while the usual clients write needs only one snapshot, even if that takes long."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.simulation.faults import repair_all

@@ -1,7 +1,5 @@
 """Runs simulations of clusters with certificates, in which clocks are wrong most of the time."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from tests.simulation.plan import WRONG_CLOCKS

@@ -1,7 +1,5 @@
 """What clients see when the leader is killed, or seems to be."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import ensureDeferred
 
 from tests.simulation.actors.http.connection import HTTPConnection

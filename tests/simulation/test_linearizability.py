@@ -1,7 +1,5 @@
 """Tests of the linearizability checker, with known histories and by comparison with a brute-force search."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain, combinations, permutations
 from math import inf

@@ -1,7 +1,5 @@
 """A simulated machine treats a process that has ended as the kernel does."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """An ordeal excuses only what lost packets explain."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.simulation.checks.truth import Violation

@@ -1,7 +1,5 @@
 """The only case in which a simulated cluster need not recover."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.simulation.checks.recovery import blocks_election

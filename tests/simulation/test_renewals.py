@@ -1,7 +1,5 @@
 """The rate at which a follower that is 100 ms from the leader renews leases."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred, gatherResults
 
 from tests.simulation.distance import TIMEOUT_S, DistantCase

@@ -3,8 +3,6 @@
 ``python -m tests.simulation.test_roundtrips`` prints the table.
 """
 
-from __future__ import annotations
-
 import time
 from base64 import b64encode
 from contextlib import AsyncExitStack

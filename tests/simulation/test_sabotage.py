@@ -1,7 +1,5 @@
 """The faulty members of the long tests can still be built, and some of them are detected in short runs."""
 
-from __future__ import annotations
-
 from inspect import Parameter, isfunction, signature
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ A failure shows the seed and the last events; ``python -m tests.simulation SEED`
 :mod:`tests.long.cluster.test_simulation` runs more seeds, and tests that the simulation detects faulty members.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """When leadership leaves a slow member, and when it stays."""
 
-from __future__ import annotations
-
 from itertools import pairwise, product
 
 from twisted.internet.defer import ensureDeferred

@@ -1,7 +1,5 @@
 """One run of the simulation: a cluster with clients, an ordeal, random faults, recovery, and final checks."""
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

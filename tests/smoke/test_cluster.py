@@ -1,7 +1,5 @@
 """A cluster of three processes, with mutual TLS between them."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A member that is killed under load keeps every acknowledged write. The long tests kill it many times."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.support.load.crash import FAST_ELECTION, CrashTest

@@ -1,7 +1,5 @@
 """grpcio, whose HTTP/2, gRPC and TLS are independent of ours, uses a member over mutual TLS."""
 
-from __future__ import annotations
-
 from queue import SimpleQueue
 
 import grpc

@@ -1,7 +1,5 @@
 """A server on macOS, and the client on Windows. tests/system/process/test_laptops.py has more."""
 
-from __future__ import annotations
-
 from tests.support.servers.cases.laptop import CLIENT_PROGRAM, LaptopCase
 
 

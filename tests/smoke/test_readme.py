@@ -1,7 +1,5 @@
 """The README's commands and its Python program work, and print what it shows."""
 
-from __future__ import annotations
-
 import re
 
 from tests import ROOT

@@ -1,7 +1,5 @@
 """The real services of a member, in trial's process: their names, their order, and starts that do not finish."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

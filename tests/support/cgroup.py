@@ -1,7 +1,5 @@
 """A cgroup whose free memory a test sets."""
 
-from __future__ import annotations
-
 from twistedkv.config.memory import MemoryLimit
 
 

@@ -5,8 +5,6 @@ blank line; output with blank lines is enclosed in doubled ``----`` lines. ``key
 several values. Lines before a command that begin with ``#`` are comments.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What is fuzzed: each target reads any bytes, and may only refuse them with the errors that its callers expect."""
 
-from __future__ import annotations
-
 import io
 import re
 from base64 import urlsafe_b64encode

@@ -1,7 +1,5 @@
 """What the code under test logs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.logger import ILogObserver, LogLevel, formatEvent, globalLogPublisher

@@ -1,7 +1,5 @@
 """Lowers the costs that each test has only because it shares a process with thousands of modules."""
 
-from __future__ import annotations
-
 import gc
 from functools import wraps
 

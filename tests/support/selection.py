@@ -4,8 +4,6 @@ The mark counts only for :mod:`tests.quick` and :mod:`tests.slow`. A folder, mod
 its name runs with all its tests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, TypeVar
 

@@ -1,7 +1,5 @@
 """A simulated clock for tests with many delayed calls."""
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Callable
 from math import inf

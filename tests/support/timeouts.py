@@ -1,7 +1,5 @@
 """Ends tests that hang. trial only limits how long a test waits for a Deferred."""
 
-from __future__ import annotations
-
 import signal
 from functools import wraps
 

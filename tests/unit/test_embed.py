@@ -1,7 +1,5 @@
 """Options of an embedded member."""
 
-from __future__ import annotations
-
 import os
 from inspect import signature
 from pathlib import Path

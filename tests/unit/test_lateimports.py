@@ -1,7 +1,5 @@
 """What a process does if one of its early imports fails."""
 
-from __future__ import annotations
-
 import signal
 import sys
 

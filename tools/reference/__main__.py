@@ -1,7 +1,5 @@
 """``python -m tools.reference`` writes the pages in ``docs/reference``; with ``--check``, it shows how they differ."""
 
-from __future__ import annotations
-
 import difflib
 import importlib
 import pkgutil

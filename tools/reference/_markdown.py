@@ -1,7 +1,5 @@
 """What several references need to write Markdown."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final

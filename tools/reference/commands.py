@@ -1,7 +1,5 @@
 """The reference of ``tkv``, from the help of the commands in ``twistedkv/cli``."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterable, Iterator
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The reference of the HTTP API, from ``twistedkv/api/rest/openapi.yaml``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Any, Final

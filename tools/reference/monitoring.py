@@ -4,8 +4,6 @@ No single member has all metrics, and many have no series until something has ha
 itself, after one event of each kind or with a stand-in for the member.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@ Signatures come from the syntax tree, because ``inspect`` loses overloads and ``
 each version of Python.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

@@ -1,7 +1,5 @@
 """Formats ages and other durations for people."""
 
-from __future__ import annotations
-
 
 def age_text(seconds: float) -> str:
     """A duration in whole units, rounded down: 45s, 1m, 90m, 5h or 3d. A negative duration is 0s."""

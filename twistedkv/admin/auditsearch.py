@@ -1,7 +1,5 @@
 """Finds out who changed a key. Only the member that took a call has it in its audit log, so all members are asked."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final

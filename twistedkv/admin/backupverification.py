@@ -3,8 +3,6 @@
 Only the members are sure to have the credentials and the encryption key.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 A finding of the level OK claims only what was seen: it names the members if some could not be checked.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import timedelta

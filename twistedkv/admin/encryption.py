@@ -1,7 +1,5 @@
 """Checks that all members have the same encryption key, or none. Otherwise no single key restores their backups."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Collects the facts about a cluster that :mod:`twistedkv.admin.checks` evaluates."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Checks what writes wait for: the network between the members, their disks and their databases."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import combinations
 from math import ceil, comb

@@ -1,7 +1,5 @@
 """Checks the network links between the members. Each member has tested its outgoing ones."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import permutations

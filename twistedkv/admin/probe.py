@@ -1,7 +1,5 @@
 """Reads the metrics of a server by HTTP, and with them its clock and certificate. Asks a standby for its state."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from contextlib import suppress

@@ -3,8 +3,6 @@
 A missing safeguard is a problem, and a safeguard that cannot be checked is a warning.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Fetches the status of each server of a cluster."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Names the members that lack CPU time or lose packets. ``latency.py`` checks disks and distances."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import combinations
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Checks how much of its quota each database uses, and how much of its files is unused."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds members that run but cannot write or apply, from their status and from a request that goes through the log."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds out whether a cluster serves the v2 API, to which the users and quotas of the v3 API do not apply."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Checks that all members have current CAs for workloads, or that none has ``--workload-ca-file``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Runs a program with keys as its environment variables, and follows their changes."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,8 +4,6 @@ Clients must leave file descriptors for the connection to the cluster. Prometheu
 and systemd allows a program only 1,024 descriptors unless it asks.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 from typing import Any, Final

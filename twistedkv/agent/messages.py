@@ -1,7 +1,5 @@
 """The agent's messages to its operator."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 An instance belongs to the node of the agent that has registered it. For any other instance, its host is the node.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Collection
 from contextlib import suppress

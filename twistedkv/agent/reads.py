@@ -1,7 +1,5 @@
 """Reads keys at one revision, and waits until one of the keys that were read has changed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Keeps instances registered while their program runs, and deregisters them before it is stopped."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 

@@ -1,7 +1,5 @@
 """Reports failures of repeated work, and chooses the pauses between its attempts."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

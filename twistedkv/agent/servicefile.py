@@ -3,8 +3,6 @@
 The file is read as YAML's nodes, not as Python's values: each node knows its line, and ``1.10`` and ``no`` stay text.
 """
 
-from __future__ import annotations
-
 import codecs
 import os
 import re

@@ -13,8 +13,6 @@ log entry is applied. Calls that stay open are checked again when users or roles
 Source: etcd ``server/auth/store.go`` (AuthInfoFromCtx) and ``server/etcdserver/v3_server.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

@@ -3,8 +3,6 @@
 It never contains values, passwords or tokens.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any, Final

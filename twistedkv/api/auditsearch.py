@@ -4,8 +4,6 @@ The lines of a file are in the order of time, so a bisection finds a line with a
 the revision and its time: after a backup was restored, the same revisions are made again by other changes.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -9,8 +9,6 @@ Source: etcd ``server/etcdserver/api/v3rpc/interceptor.go``. etcd checks for a l
 may end streams up to one election timeout earlier.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -13,8 +13,6 @@ The user of an open call stays logged in until the password is changed or the us
 any other user would end a long backup whose token has expired, and every stream with a signed token.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 from weakref import WeakKeyDictionary

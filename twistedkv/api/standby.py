@@ -5,8 +5,6 @@ Every call is refused at once, so that clients with both addresses use the other
 restart would not help. Load balancers also use ``/health?serializable=true``, so it fails on the client port.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

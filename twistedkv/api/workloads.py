@@ -5,8 +5,6 @@ authentication is enabled and its SPIFFE ID is a user. The rest of the member se
 common name; see :class:`~twistedkv.protocols.rpc.CallPeer`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace

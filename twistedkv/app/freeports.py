@@ -1,7 +1,5 @@
 """Chooses real ports for a member whose URLs have port 0, and checks that its other ports are free."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """Commands for the user to paste into a shell on this machine, and advice for errors."""
 
-from __future__ import annotations
-
 import errno
 import shlex
 import shutil

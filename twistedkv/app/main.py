@@ -3,8 +3,6 @@
 It does what ``twistd --nodaemon twistedkv`` does, except that the log goes to standard error, as etcd's does.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Sequence

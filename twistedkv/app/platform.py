@@ -7,8 +7,6 @@ wrong.
 Most imports are inside the methods, because a process that only prints its help should not load the whole server.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path

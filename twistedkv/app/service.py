@@ -3,8 +3,6 @@
 Signals, exit status and logs belong to the whole process, and are left to :mod:`twistedkv.app.process.service`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """``Options`` and ``makeService`` for Twisted's ``ServiceMaker``."""
 
-from __future__ import annotations
-
 import gc
 
 from twisted.application.service import IService

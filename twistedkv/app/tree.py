@@ -1,7 +1,5 @@
 """A ``MultiService`` whose children depend on each other, so that they start and stop one after the other."""
 
-from __future__ import annotations
-
 from twisted.application.service import MultiService, Service
 from twisted.internet.defer import Deferred, DeferredLock, maybeDeferred
 from twisted.logger import Logger

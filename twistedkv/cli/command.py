@@ -4,8 +4,6 @@ Options may precede or follow the command's name, flags may be written as ``--na
 command names may be abbreviated.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import re

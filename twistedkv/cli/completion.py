@@ -1,7 +1,5 @@
 """Shell completion of commands, options and the keys in the cluster."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Coroutine

@@ -4,8 +4,6 @@ Arguments and lines of standard input keep their bytes, as in etcdctl. Lines are
 the second byte of a character in GBK, Big5 or Shift_JIS can be that of a backslash.
 """
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from typing import Final

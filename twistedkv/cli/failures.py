@@ -1,7 +1,5 @@
 """Reports a command's failure with etcdctl's exit status and a one-line error."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Files that a command reads or writes. The name ``-`` means standard input or output."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

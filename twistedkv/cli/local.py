@@ -1,7 +1,5 @@
 """Commands that need no server: ``version``, ``help``, ``options``, ``manual`` and ``cluster``."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ members share a CA and listen only on loopback. The command waits for Ctrl-C and
 Everything here blocks.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

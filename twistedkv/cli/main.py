@@ -1,7 +1,5 @@
 """The entry point of ``tkv``, and the list of its commands."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

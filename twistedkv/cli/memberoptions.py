@@ -1,7 +1,5 @@
 """Lets the commands for a member's files and database read the member's variables and configuration file."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from functools import wraps

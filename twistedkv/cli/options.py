@@ -1,7 +1,5 @@
 """The global options of etcdctl, with their environment variables. ``TWISTEDKVCTL_*`` overrides ``ETCDCTL_*``."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Prints results in the output formats of etcdctl: simple, json, fields, table and protobuf."""
 
-from __future__ import annotations
-
 import base64
 import json
 import sys

@@ -4,8 +4,6 @@ Most commands make a single call. :func:`ask` makes it without Twisted, because 
 call. If the first server does not answer, :func:`run_connected` tries all servers and explains what is wrong.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """Lets a command that blocks clean up before a signal ends it."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Rich is imported only where it is used, because importing it takes as long as a short command.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

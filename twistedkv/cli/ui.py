@@ -1,7 +1,5 @@
 """``ui``: the console in the browser."""
 
-from __future__ import annotations
-
 import os
 import sys
 import webbrowser

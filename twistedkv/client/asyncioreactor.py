@@ -13,8 +13,6 @@ threads (``greenlets.py``). A call of ``Client`` runs in the loop of the first c
 A client with ``reactor=`` always uses that reactor, and the last two cases apply to its other threads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

@@ -1,7 +1,5 @@
 """Deferreds that both Twisted coroutines and asyncio tasks can await."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import sys

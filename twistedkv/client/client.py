@@ -1,7 +1,5 @@
 """The asynchronous :class:`Client`, for programs on asyncio or Twisted."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta

@@ -3,8 +3,6 @@
 Everything is looked up when it is used, because a program can patch at any time.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import threading

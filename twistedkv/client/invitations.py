@@ -4,8 +4,6 @@ The token contains a certificate, which authenticates its holder for this one ca
 Servers send their CA in the handshake, so the holder can verify the server before it sends anything.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

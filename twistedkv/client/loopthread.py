@@ -1,7 +1,5 @@
 """A thread with an event loop, for programs that have none."""
 
-from __future__ import annotations
-
 import _thread
 import asyncio
 import atexit

@@ -1,7 +1,5 @@
 """Turns the arguments of a client into a function that opens its channels."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import asdict

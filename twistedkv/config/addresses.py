@@ -3,8 +3,6 @@
 They are read from the kernel, and not looked up by the machine's name, because DNS may be slow or unavailable.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

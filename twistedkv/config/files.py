@@ -4,8 +4,6 @@ A file in TOML is flat. In YAML some options are in groups, and durations are wh
 ``server/embed/config.go``). Unlike in etcd, durations may also be written as on the command line.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE

@@ -3,8 +3,6 @@
 Source: etcd ``server/features/etcd_features.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 

@@ -4,8 +4,6 @@ Unlike PyYAML's loader, it has no dates and no numbers in base 60, ignores unkno
 again, and reads only the first document.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from collections.abc import Iterator

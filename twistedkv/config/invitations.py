@@ -4,8 +4,6 @@ A token is ``tkv1``, and then in Base64 for URLs an ``Invitation`` followed by i
 repeats it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -7,8 +7,6 @@ A separate record would be missing from etcd's snapshots, and a marker in a URL 
 log entry's result may depend on the suffix, which is why replicas count towards ``--max-learners``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -4,8 +4,6 @@ Unlike etcd, a flag silently overrides an environment variable, and a configurat
 sources.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Mapping

@@ -9,8 +9,6 @@ up to a limit of 2 GiB.
 - 64 each: unread events, and the entries for a member that gets a snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ meanings are etcd's (``server/embed/config.go``, ``server/etcdmain/help.go``) wh
 :func:`twistedkv.config.load.load_config` builds a :class:`Config`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields

@@ -1,7 +1,5 @@
 """Keeps passwords and the tokens of invitations out of messages that repeat a wrong argument."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ A flag overrides an environment variable, which overrides the file. Of the varia
 :mod:`twistedkv.config.load` parses the values.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass

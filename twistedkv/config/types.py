@@ -4,8 +4,6 @@ Flags, environment and configuration file all deliver strings, so one parser per
 and booleans that Go accepts mean the same as in Go, so that etcd's settings can be reused.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Mapping

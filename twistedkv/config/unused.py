@@ -4,8 +4,6 @@ They are accepted, so that a member starts with etcd's command line, and setting
 decide which cluster a member joins are rejected instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from itertools import chain

@@ -1,7 +1,5 @@
 """The URLs of members, and lists of members with their URLs, read as etcd reads them (``client/pkg/types``)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from ipaddress import ip_address

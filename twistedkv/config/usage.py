@@ -1,7 +1,5 @@
 """The command line of ``twistedkv`` and ``twistd twistedkv``, and its ``--help``."""
 
-from __future__ import annotations
-
 import os
 import sys
 import textwrap

@@ -1,7 +1,5 @@
 """Says which version and which build of twistedkv this is."""
 
-from __future__ import annotations
-
 from importlib.machinery import ExtensionFileLoader
 from typing import Final
 

@@ -3,8 +3,6 @@
 As in etcd's own JSON API, keys and values are base64, and 64-bit numbers are strings.
 """
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The files of the page, which browsers load from this server only."""
 
-from __future__ import annotations
-
 import gzip
 from base64 import b64encode
 from functools import cache

@@ -1,7 +1,5 @@
 """Etcd's JSON API for the page: each call is made on the cluster, with the user of the browser's session."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Summarizes the cluster's health in one word and one sentence."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 

@@ -1,7 +1,5 @@
 """Limits attempts to guess a password."""
 
-from __future__ import annotations
-
 from collections import deque
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from math import ceil

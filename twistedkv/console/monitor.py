@@ -1,7 +1,5 @@
 """Samples the status and the metrics of all members: often while a page shows them, and otherwise seldom."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Says why the cluster does not answer. Without a quorum, the cluster itself only reports timeouts."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Describes the state of a cluster as the JSON that the page shows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from itertools import count

@@ -1,7 +1,5 @@
 """Finds the roles and the readable key ranges of a user, for the console and for ``tkv ls``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final, Protocol

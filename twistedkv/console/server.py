@@ -1,7 +1,5 @@
 """Serves the console on this machine only, for the command ``ui``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import Any, Final

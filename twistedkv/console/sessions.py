@@ -1,7 +1,5 @@
 """The console's sessions: logins, tokens and cookies of browsers."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ host, so the port is part of the cookie's name. Pages from other origins cannot 
 origin of a request, and another origin can only send :data:`PROOF` after a CORS preflight request, which is refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine, Set
 from contextlib import aclosing
 from typing import Any, Final, NamedTuple

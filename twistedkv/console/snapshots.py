@@ -4,8 +4,6 @@ The page asks for a download, which has an address of its own. The browser opens
 a file, so no part of the snapshot stays in memory. Meanwhile, the page is told how much has been sent.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import AsyncGenerator
 from datetime import UTC, datetime

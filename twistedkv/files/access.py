@@ -1,7 +1,5 @@
 """Reads and copies file permissions, so that a file that replaces another gets the same ones."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -3,8 +3,6 @@
 systemd starts a service even if it ignores a line, or takes shell syntax literally. Such lines are reported here.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Expands ``~`` in paths. A shell does not do so in ``--option=~/path``, and nothing does in a configuration file."""
 
-from __future__ import annotations
-
 import os
 
 _SQLITE = "sqlite:///"

@@ -1,7 +1,5 @@
 """The paths of a member that ``tkv setup`` has installed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds the line of an error in a text file, for the parsers whose errors do not name it."""
 
-from __future__ import annotations
-
 import re
 
 # These characters are not allowed in YAML.

@@ -1,7 +1,5 @@
 """Log files that this process rotates, or another program such as logrotate. All calls block."""
 
-from __future__ import annotations
-
 import os
 import select
 import stat

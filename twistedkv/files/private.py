@@ -3,8 +3,6 @@
 Windows has no such modes. There, new files get the permissions of their directory.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Durations as Go reads and prints them, with the additional units that all of our options accept."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -12,8 +12,6 @@ Sources: Go 1.25 ``net/http/request.go`` (ParseForm, parsePostForm), ``net/url/u
 ``mime/mediatype.go``, ``strconv/{atob,atoi}.go``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

@@ -4,8 +4,6 @@ That is: data after the first value, several values in a row, invalid UTF-8, and
 arrays and objects. The texts of errors are our own.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -6,8 +6,6 @@ ignored, and invalid UTF-8 becomes U+FFFD. Values of the wrong type are rejected
 Source: Go 1.16 ``encoding/json/{decode,encode}.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, TypeAlias
 

@@ -7,8 +7,6 @@ bytes, while Go's reads U+FFFD, which is what its encoder would have written.
 Source: Go 1.16 ``encoding/json/encode.go``, ``time/format.go`` (RFC3339Nano); RFC 8259 §7.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Sizes as etcd's tools print them, and as all of our options accept them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

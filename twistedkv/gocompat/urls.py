@@ -3,8 +3,6 @@
 Source: etcd ``client/pkg/types/urls.go`` (NewURLs). URLs that Go cannot parse get one of the same messages.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Words, numbers and quoted strings as Go programs read and print them."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

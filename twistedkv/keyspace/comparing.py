@@ -1,7 +1,5 @@
 """Compares two prefixes, or one prefix at two revisions."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace

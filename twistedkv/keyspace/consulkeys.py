@@ -9,8 +9,6 @@
     A session, with its lease.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final, NamedTuple
 

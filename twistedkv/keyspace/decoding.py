@@ -1,7 +1,5 @@
 """Decodes the files of ``import`` that are not UTF-8. An encoding is never chosen by what the text looks like."""
 
-from __future__ import annotations
-
 import codecs
 import io
 import re

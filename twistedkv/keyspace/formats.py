@@ -1,7 +1,5 @@
 """Names the formats that ``import`` does not read, so that the error can say what to do with such a file."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

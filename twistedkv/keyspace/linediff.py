@@ -4,8 +4,6 @@ Different values never look the same, and a diff that leaves out a difference sa
 characters. Its size is limited by a :class:`DiffLimits`, and the time is linear in the size of the values.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Finds the settings of a file that typed settings may read differently, because keys have neither types nor quotes."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """The types and constants that the parsers of ``import`` share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, TypeAlias
 

@@ -3,8 +3,6 @@
 This module does not use Twisted, because ``tkv get`` and ``tkv del`` import it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from unicodedata import category

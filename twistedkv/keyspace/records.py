@@ -7,8 +7,6 @@ written in pieces, so they can have any size.
 ``import`` also reads the records of etcd and Consul, mappings of keys to values, and files of settings.
 """
 
-from __future__ import annotations
-
 import base64
 import io
 import json

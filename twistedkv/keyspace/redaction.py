@@ -4,8 +4,6 @@ The console's page has the same rules in ``static/shared/secrets.js``. ``tests/s
 cases that both must pass.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from typing import Final

@@ -4,8 +4,6 @@
 repetitive input it may not be the shortest.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 An error names the line, but does not show it, because it may contain a password.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Values keep the text that they have in the file: ``1.10``, ``010`` and ``no`` are strings.
 """
 
-from __future__ import annotations
-
 import base64
 import io
 import json

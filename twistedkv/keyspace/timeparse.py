@@ -10,8 +10,6 @@
 A duration counts back from now. A day alone is its first second. Without a zone, a time is local by default.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, timedelta, timezone
 from typing import Final

@@ -1,7 +1,5 @@
 """The text of an export, and the keys that an import takes from a file."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Warns of a change that breaks a value in JSON or YAML. A warning never quotes the value, which may be a secret."""
 
-from __future__ import annotations
-
 import json
 import re
 from codecs import BOM_UTF8

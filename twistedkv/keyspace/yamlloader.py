@@ -3,8 +3,6 @@
 PyYAML is slow to import, so modules that seldom see YAML import this one only when they need it.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Iterator

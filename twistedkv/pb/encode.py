@@ -7,8 +7,6 @@ protobuf, to the response. Parsers merge the two.
 Source of the format: protobuf's encoding guide (base-128 varints, ``field << 3 | wire type`` tags).
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 RANGE_PAIRS = PREVIOUS_PAIR = b"\x12"  # The tag of RangeResponse.kvs and PutResponse.prev_kv.

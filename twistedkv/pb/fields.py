@@ -3,8 +3,6 @@
 Source: protobuf.dev, "Encoding".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from google.protobuf.message import DecodeError

@@ -1,7 +1,5 @@
 """Keys and ranges of keys, as the API writes them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from twistedkv.pb.rpc_pb2 import Compare

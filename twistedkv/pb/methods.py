@@ -5,8 +5,6 @@ add it to ``rpc.proto``, run ``make generate``, declare it here, and add its han
 ``twistedkv/api/services/``.
 """
 
-from __future__ import annotations
-
 from dataclasses import KW_ONLY, dataclass, replace
 from enum import Enum
 from typing import Generic, TypeVar

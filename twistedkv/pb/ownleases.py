@@ -7,8 +7,6 @@ The lower half differs for each lease. If the ID depended only on the key, a lat
 delete the next holder's lock.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 from typing import Final
 

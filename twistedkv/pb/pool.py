@@ -1,7 +1,5 @@
 """The descriptor pool of the generated modules. :mod:`tools.protobuf` explains why we have our own."""
 
-from __future__ import annotations
-
 from google.protobuf.descriptor_pool import DescriptorPool
 
 _POOL = DescriptorPool()

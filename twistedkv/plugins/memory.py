@@ -1,7 +1,5 @@
 """``memory:`` keeps all data in memory; it is lost when the member stops."""
 
-from __future__ import annotations
-
 from zope.interface import implementer
 
 from twistedkv.storage.backend import Backend

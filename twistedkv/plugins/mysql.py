@@ -1,7 +1,5 @@
 """``mysql://user:password@host:port/database``: a database in MySQL or MariaDB that only this member uses."""
 
-from __future__ import annotations
-
 from zope.interface import implementer
 
 from twistedkv.storage.backend import Backend

@@ -1,7 +1,5 @@
 """``postgresql://user:password@host:port/database``: a PostgreSQL database that only this member uses."""
 
-from __future__ import annotations
-
 from urllib.parse import unquote
 
 from zope.interface import implementer

@@ -1,7 +1,5 @@
 """``sqlite:///relative/path`` and ``sqlite:////absolute/path``: a file that only this member writes."""
 
-from __future__ import annotations
-
 import os
 
 from zope.interface import implementer

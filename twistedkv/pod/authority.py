@@ -1,7 +1,5 @@
 """The first CA of the pods, which they get from a Secret."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 

@@ -4,8 +4,6 @@ A pod that does not answer may have data. So a cluster is bootstrapped only if a
 wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

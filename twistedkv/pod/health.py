@@ -3,8 +3,6 @@
 It takes the address and the certificates from that member's own options, so it needs no settings and no user.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 import sys

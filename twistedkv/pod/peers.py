@@ -3,8 +3,6 @@
 It answers on the metrics port, because the pods may have no CA in common. A running member is asked on its peer port.
 """
 
-from __future__ import annotations
-
 import socket
 import socketserver
 import ssl

@@ -5,8 +5,6 @@ gets the CA and the revocations from the backup, so none needs an invitation. A 
 first pod restores. Each step can be repeated.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from contextlib import suppress

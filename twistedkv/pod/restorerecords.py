@@ -4,8 +4,6 @@ Each restore has a *decision*, which names the restore point for all pods, and a
 its data.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass

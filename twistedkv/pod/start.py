@@ -1,7 +1,5 @@
 """Reads the options of a pod, waits until its member may start, and replaces the process by that member."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

@@ -1,7 +1,5 @@
 """One blocking HTTP request, for health checks by programs that have no reactor."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from contextlib import closing

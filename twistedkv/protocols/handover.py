@@ -13,8 +13,6 @@ are being opened, and gRPC then fails their calls. So no GOAWAY is sent in the l
 after the port has closed are safe, because a load balancer tries another member if it is refused.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from math import ceil

@@ -5,8 +5,6 @@ The connections for HTTP/1.1 (``protocols/httpserver.py``) and HTTP/2 (``protoco
 which sends the response to a :class:`ResponseWriter`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from email.utils import formatdate

@@ -8,8 +8,6 @@ timeouts of all connections.
 A put through the JSON gateway costs 10 µs with this server and our JSON conversion, and 100 µs with ``twisted.web``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Logs and counts it when a limit closes a connection or refuses a call."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Final, TypeVar

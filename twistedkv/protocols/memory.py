@@ -1,7 +1,5 @@
 """Limits for the memory of all connections of a port together. Each connection also has limits of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Final, NamedTuple, Protocol
 

@@ -3,8 +3,6 @@
 Joining the parts of a large response would block the reactor: about 3 s for 500 MB.
 """
 
-from __future__ import annotations
-
 from typing import Final, TypeAlias
 
 from twistedkv.pb.fields import field_at

@@ -6,8 +6,6 @@ protocol. In plaintext, and without ALPN, the first bytes tell (etcd does the sa
 requests. A client's connection that sends nothing within ten seconds is closed without a response.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Collection, Iterable
 from enum import IntEnum

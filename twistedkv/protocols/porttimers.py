@@ -3,8 +3,6 @@
 All connections share one timer of each kind, which is only set while a connection needs it.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final, Protocol
 

@@ -6,8 +6,6 @@ incomplete large request are read at a time, and the others wait in their socket
 and make no progress, are closed.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, Protocol
 

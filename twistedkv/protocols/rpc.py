@@ -5,8 +5,6 @@ A transport (gRPC over HTTP/2, or the JSON gateway) looks up the :class:`ServerM
 at once or later. Messages are passed as protobuf bytes; the service decodes what it needs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from enum import Enum

@@ -1,7 +1,5 @@
 """Sends notifications to systemd, or to another service manager with its protocol. Source: sd_notify(3)."""
 
-from __future__ import annotations
-
 import socket
 from typing import Final
 

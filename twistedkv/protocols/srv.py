@@ -3,8 +3,6 @@
 Source: etcd ``client/pkg/srv/srv.go``. ``twisted.names`` is slow to import, so import this module only when it is used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 Codes and texts for malformed requests are those of grpc-go (``server.go`` processUnaryRPC, ``stream.go`` recv).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from google.protobuf.message import DecodeError

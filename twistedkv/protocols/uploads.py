@@ -1,7 +1,5 @@
 """Receives the bodies of HTTP/1.1 requests in pieces."""
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 from twisted.internet.defer import Deferred

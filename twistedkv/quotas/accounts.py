@@ -1,7 +1,5 @@
 """Counts what one user uses at this member, and checks whether the user's limits allow more."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from math import ceil

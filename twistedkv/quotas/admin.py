@@ -4,8 +4,6 @@ Each member counts requests and watches by itself, so all members are asked. The
 member where it is highest, because that member is the first to refuse.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Puts the quotas of a member together."""
 
-from __future__ import annotations
-
 from twistedkv.quotas.members import QuotaPeers
 from twistedkv.quotas.metrics import QuotaMetrics
 from twistedkv.quotas.prefixes import PrefixLimits

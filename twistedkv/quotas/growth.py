@@ -4,8 +4,6 @@ Which branch of a transaction runs is only known when it is applied, so the bran
 replaced or deleted makes room, but only once, also if several operations or transactions name it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple

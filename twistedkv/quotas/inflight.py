@@ -4,8 +4,6 @@ Without it, a thousand writes that arrive together would all find the same room 
 room only once, so clients that race to create the last key that fits all get their transaction's own answer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol

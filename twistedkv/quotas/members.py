@@ -1,7 +1,5 @@
 """Finds out which members support quotas, and which of them enforce them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -4,8 +4,6 @@
 therefore names no prefix and no user. The names are on ``--listen-metrics-urls``, which is meant for administrators.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import lru_cache

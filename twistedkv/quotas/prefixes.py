@@ -4,8 +4,6 @@ The use of a prefix comes from the key index, so there is no count of its own th
 this member has applied, and what it has in flight. It cannot know what other members have in flight.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reports the quotas together with their use at this member."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

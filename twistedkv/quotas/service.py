@@ -1,7 +1,5 @@
 """The service Quotas, which etcd does not have."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random

@@ -5,8 +5,6 @@ that keep or release something, logins, and Status and MemberList. The v2 API ha
 counted nor limited.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

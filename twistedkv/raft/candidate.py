@@ -1,7 +1,5 @@
 """A candidate: it requests votes and counts them (Raft §5.2, thesis §9.6)."""
 
-from __future__ import annotations
-
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.raft.quorum import VoteResult, joint_vote
 from twistedkv.raft.state import RaftState

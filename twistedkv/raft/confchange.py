@@ -5,8 +5,6 @@ change goes through a joint configuration, in which decisions need majorities of
 Configurations are immutable. The rules and error messages are those of etcd raft/confchange/confchange.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The settings of a Raft node."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from random import Random
 

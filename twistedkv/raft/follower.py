@@ -1,7 +1,5 @@
 """A follower: it stores what its leader sends, and forwards requests to it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from twistedkv.raft.confchange import Configuration

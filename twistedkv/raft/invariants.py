@@ -3,8 +3,6 @@
 No message may be able to violate these conditions, or one faulty member could stop the others.
 """
 
-from __future__ import annotations
-
 from twistedkv.errors import InvariantError
 from twistedkv.raft.messages import HardState
 from twistedkv.raft.state import NO_MEMBER, RaftState

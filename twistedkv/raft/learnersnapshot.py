@@ -7,8 +7,6 @@ Raft has no message for this. The request and its answer are rejections of a pre
 etcd and earlier releases ignore. The state follows as a snapshot with a third context, since no leader sends it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final

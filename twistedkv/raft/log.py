@@ -5,8 +5,6 @@ last_index``: entries above ``stable`` may not be durable yet. The log never los
 any attempt to replace one raises :class:`~twistedkv.errors.InvariantError`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 

@@ -3,8 +3,6 @@
 On the wire, messages have raftpb's format (``twistedkv/pb/raft.proto``).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum, IntEnum

@@ -7,8 +7,6 @@ those of etcd's raft.go, so that both can be members of one cluster. Each role h
 :mod:`twistedkv.raft.leading.leader`, :mod:`twistedkv.raft.candidate` and :mod:`twistedkv.raft.follower`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import takewhile

@@ -8,8 +8,6 @@ There are three states (Raft thesis §10.2.1 on pipelining; etcd raft/tracker/pr
 * *snapshot*: the member needs compacted entries. Nothing is sent until the snapshot is reported as delivered or failed.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from enum import Enum
 

@@ -4,8 +4,6 @@ In joint consensus a decision needs two majorities, of the incoming and of the o
 of voters agrees with everything, so a normal configuration is a joint one without outgoing voters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from enum import Enum
 

@@ -8,8 +8,6 @@ one of etcd, then sends a snapshot, or the log from its first entry. If such mem
 always enough, because the others need them to elect a leader and to commit: see :class:`RecoveryMode`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from typing import Final

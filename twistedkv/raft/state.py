@@ -1,7 +1,5 @@
 """The state of a node in every role (Raft, figure 2), and its outgoing messages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from enum import Enum
 

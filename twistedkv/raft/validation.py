@@ -5,8 +5,6 @@ bug or an attacker. etcd's own library accepts some of these, and ends up with g
 (etcd-io/etcd#21518). Checks that depend on the receiver's state are in :meth:`~twistedkv.raft.node.RaftNode.step`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from twistedkv.raft.confchange import Configuration

@@ -6,8 +6,6 @@ messages without these fields, as sent by etcd 3.6, and with unknown fields; the
 Source of the format: protobuf's encoding guide; of the fields: ``pb/raft.proto``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final

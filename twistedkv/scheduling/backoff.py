@@ -3,8 +3,6 @@
 Twisted's ``backoffPolicy`` is not used: it keeps no state, and importing it adds to the start-up time of ``tkv``.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

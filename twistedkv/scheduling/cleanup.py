@@ -1,7 +1,5 @@
 """Work that must be completed even if its caller is cancelled, such as the release of a lock."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, ClassVar, Final, TypeVar

@@ -1,7 +1,5 @@
 """Runs a command that may hang, and records which child processes are waited for."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Many callers that wait for one event, and one caller that waits for many events."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Generic, TypeVar
 

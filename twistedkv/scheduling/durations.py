@@ -1,7 +1,5 @@
 """Durations as the client library accepts them: seconds, or a ``timedelta``."""
 
-from __future__ import annotations
-
 import math
 from datetime import timedelta
 

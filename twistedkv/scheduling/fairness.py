@@ -4,8 +4,6 @@ Wherever work waits in a member, it waits in the queue of its client. So a clien
 another client no more than one that sends one. A client that is alone gets the whole member.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final, Generic, TypeAlias, TypeVar

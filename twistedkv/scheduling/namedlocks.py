@@ -1,7 +1,5 @@
 """Locks within one process, which exist only while they are held."""
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Callable
 from weakref import WeakKeyDictionary

@@ -1,7 +1,5 @@
 """The base class of periodic tasks. A task keeps running after any error."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, ClassVar
 

@@ -1,7 +1,5 @@
 """Keeps operations that are repeated until they succeed from logging the same error each time."""
 
-from __future__ import annotations
-
 
 class RepeatedError:
     """The last error of an operation that is repeated."""

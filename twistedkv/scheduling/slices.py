@@ -4,8 +4,6 @@ Work whose size a client chooses is a generator, :data:`Steps`, which yields aft
 It needs no clock and no reactor. :class:`~.turns.Slicer` runs it, and lets other work run between the slices.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import islice

@@ -1,7 +1,5 @@
 """Checked transitions of state machines: ``state = TRANSITIONS[state][next_state]``."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Shares the reactor's turns between work that runs in slices (:mod:`.slices`) and everything else."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from time import perf_counter

@@ -5,8 +5,6 @@ and the simulation all build members here, with different :class:`~twistedkv.ser
 ``ARCHITECTURE.md`` follows a request through the parts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from random import Random

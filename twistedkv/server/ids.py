@@ -1,7 +1,5 @@
 """Generates ids that are unique in the cluster, without communication. Source: etcd ``pkg/idutil/id.go``."""
 
-from __future__ import annotations
-
 import secrets
 
 META_MEMBER = b"member_id"  # These are keys in Bucket.META; see owner_records().

@@ -5,8 +5,6 @@ which owns the Raft node and the replicated state. Two more threads make the blo
 the database.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The parts of a member, grouped as :mod:`twistedkv.server.builder` creates them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random

@@ -3,8 +3,6 @@
 The handlers are registered by :func:`twistedkv.server.tasks.background.peer_site`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, TypeVar
 from urllib.parse import unquote

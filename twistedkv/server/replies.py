@@ -1,7 +1,5 @@
 """Ends calls with the results of Deferreds and coroutines, and encodes the headers of responses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """Callers that wait for a log entry or an index to be applied."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heappush
 from itertools import count

@@ -1,7 +1,5 @@
 """Finds the mistakes that would keep the member from starting, or from writing backups."""
 
-from __future__ import annotations
-
 import json
 import os
 import pwd

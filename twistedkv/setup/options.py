@@ -1,7 +1,5 @@
 """Combines the options of ``tkv setup`` with the files of an earlier run or of another member."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable, Mapping

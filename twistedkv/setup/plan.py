@@ -1,7 +1,5 @@
 """The steps that turn this machine into a member. Each one can tell whether it is done, so all can be repeated."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import stat

@@ -3,8 +3,6 @@
 Standard input has the arguments of :func:`probe` as JSON. After a failure, the last line of standard error says why.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 import sys

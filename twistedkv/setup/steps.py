@@ -1,7 +1,5 @@
 """The kinds of steps, and how to run one."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

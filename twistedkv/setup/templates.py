@@ -1,7 +1,5 @@
 """The text of the files that ``tkv setup`` writes. Values have no control characters."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from importlib.resources import files

@@ -4,8 +4,6 @@ The result depends only on the state and the entry, never on a clock, random num
 the same log have the same state. Source: etcd ``server/etcdserver/apply.go`` and ``server.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import ClassVar, NamedTuple, Self

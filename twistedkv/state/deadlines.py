@@ -4,8 +4,6 @@ Only the leader measures time. A new leader restarts every lease's time, and an 
 Sources: etcd ``server/lease/lessor.go``, ``lease_queue.go``.
 """
 
-from __future__ import annotations
-
 from sortedcontainers import SortedList
 
 RETRY_S = 3.0  # etcd lessor.go, defaultExpiredleaseRetryInterval

@@ -1,7 +1,5 @@
 """Sets of keys as sorted ranges: what a user may access, and what a transaction deletes."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 

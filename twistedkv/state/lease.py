@@ -4,8 +4,6 @@ Leases are granted, revoked and attached by log entries, on every member. When t
 :mod:`twistedkv.state.deadlines`. Source: etcd ``server/lease/lessor.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from sys import intern
 

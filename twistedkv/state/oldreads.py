@@ -13,8 +13,6 @@ Source: etcd 3.5 ``server/etcdserver/server.go`` (applyEntryNormal) and ``apply.
 ``server/etcdserver/txn/txn.go`` (checkTxn).
 """
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import Final
 

@@ -6,8 +6,6 @@ because ``isinstance`` is slow for protobuf's classes if the answer is no.
 Source: etcd ``server/etcdserver/api/v3rpc/key.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain
 from typing import Final, NamedTuple, TypeAlias

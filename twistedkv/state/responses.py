@@ -4,8 +4,6 @@ A small response is ready when its request has been executed. A large one, or on
 later and in slices, from chunks that no longer change; and only on the member whose client waits for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple, TypeAlias
 

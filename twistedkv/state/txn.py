@@ -4,8 +4,6 @@ A write that may be large has three phases. It is *prepared* in slices, which ch
 *commits* it, in a time that does not depend on the number of keys. Its *response* is encoded afterwards.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from contextlib import suppress

@@ -8,8 +8,6 @@ transaction can have up to 4,194,304 changes, and the last main revision is 2**4
 a second.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, MutableMapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum

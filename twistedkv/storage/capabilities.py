@@ -17,8 +17,6 @@ that large values do not fill its memory. ``FindsPrevious`` speeds up watches wi
 An attribute that is None counts as missing. To add an optional method, declare it in one of these classes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from inspect import isfunction
 from typing import Annotated, Any, Final, NamedTuple, get_args, get_type_hints

@@ -7,8 +7,6 @@ includes the location of the data, so a row that has moved to another key or rev
 Data that an earlier release has written has the checksum None, and is accepted without verification.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress

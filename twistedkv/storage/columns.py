@@ -3,8 +3,6 @@
 The record stays the only thing that a member reads. No field repeats a client's value or a credential.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Copies a member's whole database to another one, of the same or another kind."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """The interface of storage plugins."""
 
-from __future__ import annotations
-
 from zope.interface import Attribute, Interface
 
 from twistedkv.storage.backend import Backend

@@ -16,8 +16,6 @@ The *place* of a value is its associated data: the value cannot be opened anywhe
 Do not give a ``keyring`` parameter a default. Without one, mypy reports any caller that would skip encryption.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Optional methods with which a small read of an old revision takes one round trip to the database."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 

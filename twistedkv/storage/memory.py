@@ -3,8 +3,6 @@
 All data is lost on :meth:`MemoryBackend.close`. The backend is for tests, and for members whose data may be lost.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, pairwise

@@ -4,8 +4,6 @@ It is declared once, in a protocol, with :func:`optional`. If the member can do 
 body of the declaration is that default. :data:`twistedkv.storage.capabilities.OPTIONAL` lists all declarations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum, auto
 from functools import partial

@@ -10,8 +10,6 @@ The first byte of a pair's key tells the kind:
 - ``v`` and a revision: a row. These pairs are the last ones, so that new rows are added at the end.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager

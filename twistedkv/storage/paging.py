@@ -5,8 +5,6 @@ of a row before it reads the value implements methods of :class:`SizedBackend`. 
 at a time. All functions block.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, Protocol, runtime_checkable

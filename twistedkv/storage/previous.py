@@ -1,7 +1,5 @@
 """Finds the rows that other rows have replaced, for watchers that want the previous pairs of old events."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 

@@ -4,8 +4,6 @@ Give the plugin any methods of :class:`URLRules`. By default, a location is the 
 parameters, a URL is shown without its password and secret parameters, and the data outlasts the process.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple, Protocol

@@ -6,8 +6,6 @@ volume of less than 2 GiB, so that they take at most half of it. For example, 51
 WAL is truncated after 64 MiB instead of 256 MiB.
 """
 
-from __future__ import annotations
-
 import errno
 import shutil
 from pathlib import Path

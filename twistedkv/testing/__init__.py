@@ -4,8 +4,6 @@ Any client library can use it. The server is a separate process, which tests can
 needs only this package. All functions block.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Fixtures for pytest, which finds them if twistedkv is installed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Any, Final

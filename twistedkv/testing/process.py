@@ -3,8 +3,6 @@
 It prints its URL when clients can connect. It exits when its standard input is closed, and shuts down on SIGTERM.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

@@ -1,7 +1,5 @@
 """Who may call which method while authentication is enabled, compared with etcd 3.7."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ Each scenario is a program in ``tests/support/clients/guests``, and its output i
 installed with npm once, and kept beside the programs of etcd.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Source: https://etcd.io/docs/v3.5/dev-guide/api_grpc_gateway/ and https://etcd.io/docs/v3.7/dev-guide/api_grpc_gateway/.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from typing import Final

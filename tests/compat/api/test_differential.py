@@ -1,7 +1,5 @@
 """Compares the responses of twistedkv with etcd's; :mod:`tests.long.compat.test_differential` compares more of them."""
 
-from __future__ import annotations
-
 from tests.support.comparison.responses import ResponseCase
 from tests.support.servers.launchers.production import AUTHENTICATION
 

@@ -1,7 +1,5 @@
 """Keys with a TTL leave no leases behind, on etcd as on twistedkv."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.support.clients.library import client_of

@@ -1,7 +1,5 @@
 """Equal histories give the same HashKV as in etcd."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.support.clients.v3 import GrpcioClient

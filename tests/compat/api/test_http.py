@@ -1,7 +1,5 @@
 """HTTP responses that do not depend on data are those of etcd 3.5 and 3.7: status, headers and body."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Our JSON against the gateways of etcd 3.5 and 3.7: which bodies are refused, and what is answered."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import random

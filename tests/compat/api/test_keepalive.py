@@ -1,7 +1,5 @@
 """Keepalive on real sockets: the same pings, or no response to them, lead to the same frames as from etcd."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

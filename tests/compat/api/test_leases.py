@@ -1,7 +1,5 @@
 """Leases, locks and elections with real clients: etcdctl behaves as with etcd."""
 
-from __future__ import annotations
-
 import re
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The client library on asyncio, with servers of etcd and twistedkv that are killed while it uses them."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.support.clients.library import client_of

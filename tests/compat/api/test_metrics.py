@@ -1,7 +1,5 @@
 """Compares our metrics with etcd's after the same requests: names, types, labels, and documented omissions."""
 
-from __future__ import annotations
-
 import json
 import urllib.request
 

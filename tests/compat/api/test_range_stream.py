@@ -1,7 +1,5 @@
 """KV.RangeStream, compared with etcd 3.7."""
 
-from __future__ import annotations
-
 from random import Random
 
 from google.protobuf.message import Message

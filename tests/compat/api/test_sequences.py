@@ -1,7 +1,5 @@
 """Compares watches, leases, locks and elections with etcd's; :mod:`tests.long.compat.test_sequences` has more."""
 
-from __future__ import annotations
-
 from tests.support.comparison.sequencecase import SequenceCase
 from tests.support.servers.launchers.processes import EtcdProcess
 

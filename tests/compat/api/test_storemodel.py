@@ -1,7 +1,5 @@
 """The model with which the crash tests audit a member gives the same hashes as etcd."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.support.load.crash import FAST_ELECTION

@@ -1,7 +1,5 @@
 """Users, roles and permissions, compared with etcd; :mod:`tests.long.compat.test_users` has the other releases."""
 
-from __future__ import annotations
-
 from tests.support.comparison.permissions import equal
 from tests.support.comparison.users import UsersCase
 from tests.support.servers.launchers.processes import Etcd37Process, EtcdProcess

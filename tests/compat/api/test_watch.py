@@ -1,7 +1,5 @@
 """Compares watches with etcd's, using real clients."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import threading

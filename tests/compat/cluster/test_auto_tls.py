@@ -1,7 +1,5 @@
 """A member of twistedkv and one of etcd, each with a certificate that it has created itself."""
 
-from __future__ import annotations
-
 from tests.support.servers.cases.commandpair import PairCase
 from tests.support.servers.launchers.command import CommandProcess, EtcdCommandProcess
 from tests.support.servers.launchers.production import AUTHENTICATION, QUOTAS

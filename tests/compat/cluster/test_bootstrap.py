@@ -1,7 +1,5 @@
 """First starts of members in a cluster of etcd, over mutual TLS. Ids and refusals are etcd's."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet import reactor as trial_reactor  # noqa: TID251  the one that trial runs

@@ -1,7 +1,5 @@
 """The HTTP API of a member whose leader is etcd."""
 
-from __future__ import annotations
-
 from tests.support.servers.cases.httpapi import PATIENT, HTTPCase, when_available
 from tests.support.servers.launchers.processes import Etcd37Process, EtcdProcess
 

@@ -1,7 +1,5 @@
 """Changes of the membership, the leadership and learners get the same responses as from etcd."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

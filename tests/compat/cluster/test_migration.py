@@ -1,7 +1,5 @@
 """Migration from etcd to twistedkv without downtime, one member after the other."""
 
-from __future__ import annotations
-
 from tests.support.load.writing import Writer, missing
 from tests.support.servers.cases.case import ServerCase
 from tests.support.servers.launchers.cluster import successor_of, until

@@ -1,7 +1,5 @@
 """Connections are allowed or refused by the names in certificates and by revocation lists, as with etcd's programs."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Our peer transport and Raft node as a member of an etcd cluster, over mutual TLS."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet import reactor as trial_reactor  # noqa: TID251  the one that trial runs

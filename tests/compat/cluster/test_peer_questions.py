@@ -3,8 +3,6 @@
 Their requests for hashes are tested in ``test_compaction_hashes``, and those for versions in ``test_versions``.
 """
 
-from __future__ import annotations
-
 from tests.support.servers.cases.case import ServerCase
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.processes import EtcdProcess, ServerFailed, ServerProcess, TwistedkvProcess

@@ -1,7 +1,5 @@
 """Compares requests that our peer port refuses with those that etcd's refuses, over mutual TLS."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Quotas in a cluster with a member of etcd, and in snapshots that etcd restores. It ignores them."""
 
-from __future__ import annotations
-
 import subprocess
 
 from tests.support.clients.etcdctl import etcdctl_path

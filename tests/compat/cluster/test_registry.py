@@ -1,7 +1,5 @@
 """``--discovery-token``: members, including those of etcd, find each other through another cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.clients.etcdctl import EtcdctlCommand, run_built

@@ -1,7 +1,5 @@
 """A replica of etcd. ``tests/long/cluster/test_replicas.py`` has other versions, and faults."""
 
-from __future__ import annotations
-
 from tests.support.servers.cases.replicas import ReplicaCase
 from tests.support.servers.launchers.processes import Etcd37Process
 

@@ -1,7 +1,5 @@
 """Snapshots between etcd and twistedkv in both directions: the state is equal, and both continue to work."""
 
-from __future__ import annotations
-
 import hashlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Transactions in clusters of etcd and twistedkv: if one member refuses a transaction, the others do not apply it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from urllib.request import urlopen

@@ -1,7 +1,5 @@
 """The cluster version in clusters with members of etcd: it rises by itself, and falls in a downgrade."""
 
-from __future__ import annotations
-
 import json
 from urllib.request import urlopen
 

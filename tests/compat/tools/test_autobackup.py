@@ -1,7 +1,5 @@
 """etcd restores the backups that a member writes by itself."""
 
-from __future__ import annotations
-
 import subprocess
 
 from tests.support.etcd import V3_7, etcd_binary

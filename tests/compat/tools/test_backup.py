@@ -1,7 +1,5 @@
 """Data moves from etcd to twistedkv and back, by snapshot or by import. Each server responds as the one before."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from typing import Any

@@ -1,7 +1,5 @@
 """tkv has every command and option of etcdctl and etcdutl."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Configuration files and flags of etcd 3.7 mean the same to twistedkv."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import urllib.request

@@ -1,7 +1,5 @@
 """etcdctl prints the same with twistedkv as with etcd, command by command."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 

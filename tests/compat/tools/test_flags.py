@@ -1,7 +1,5 @@
 """Our list of etcd's flags matches the binaries."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tools.etcdflags import MODULE, module_text

@@ -1,7 +1,5 @@
 """The commands in ``docs/from-etcd.md`` work."""
 
-from __future__ import annotations
-
 from tests import ROOT
 from tests.support.manual.documentation import Block, DocumentationCase
 from tests.support.servers.launchers.processes import EtcdProcess

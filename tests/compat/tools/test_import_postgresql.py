@@ -1,7 +1,5 @@
 """`storage import` takes the data directory of an etcd member into PostgreSQL."""
 
-from __future__ import annotations
-
 from tests.postgresql.membercase import DisklessProcess, LogInStorageCase
 from tests.support.etcd import V3_7
 from tests.support.servers.launchers.processes import EtcdProcess

@@ -1,7 +1,5 @@
 """Snapshots, alarms and mirrors, with etcd's tools and a real etcd as the other side."""
 
-from __future__ import annotations
-
 import hashlib
 import http.client
 import json

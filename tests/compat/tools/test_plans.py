@@ -1,7 +1,5 @@
 """Plans, and the search for deleted keys, rely on details of the server. These tests compare them with etcd."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """``tkv quota`` with members of etcd."""
 
-from __future__ import annotations
-
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.processes import EtcdProcess, TwistedkvProcess

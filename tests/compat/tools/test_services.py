@@ -1,7 +1,5 @@
 """Service discovery works with etcd, and with etcd's library for Go."""
 
-from __future__ import annotations
-
 import subprocess
 from typing import Any
 

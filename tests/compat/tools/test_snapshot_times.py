@@ -1,7 +1,5 @@
 """A snapshot has the times of revisions, which etcd does not know."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The commands that etcdctl does not have, or does differently, with servers of etcd."""
 
-from __future__ import annotations
-
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.commands.keyspace import KeySpaceScenarios
 from tests.support.commands.operations import DiagnosisScenarios, LoginScenarios, MemberScenarios, SnapshotScenarios

@@ -4,8 +4,6 @@ The servers require client certificates, so if there is a user with the common n
 are made as that user.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator, Sequence

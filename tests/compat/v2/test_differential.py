@@ -1,7 +1,5 @@
 """Compares our v2 API with etcd's, response by response; :mod:`tests.long.compat.test_v2_differential` has more."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -4,8 +4,6 @@ Both servers start empty and run the same commands, so their indexes are equal a
 changing a directory's TTL works as in etcd 3.4, but fails in etcd 3.5.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,8 +1,6 @@
 """Members of etcd 3.6 and 3.7 in a cluster with the v2 API. Its log entries and keys would crash them at every
 start."""
 
-from __future__ import annotations
-
 from tests.support.clients.programs import TWISTEDKVCTL, run
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.clients.v2 import V2Client, V2Response, form

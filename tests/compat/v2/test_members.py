@@ -1,7 +1,5 @@
 """Members and statistics of the v2 API, compared with etcd."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """The v2 API in a cluster of etcd and twistedkv: the keys are the same on every member, whichever leads."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from typing import Any, NamedTuple

@@ -1,8 +1,6 @@
 """Users can only access keys for which they have permissions; many more cases than in
 :mod:`tests.unit.api.test_isolation`."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.long import scaled

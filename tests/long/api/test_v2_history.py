@@ -1,7 +1,5 @@
 """A client of the v2 API that falls behind by more events than the server keeps."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Snapshots and data directories of whole clusters, and of other versions of etcd."""
 
-from __future__ import annotations
-
 from tests.support.comparison.moves import QUICK, MoveCase
 from tests.support.etcd import REFERENCE, V3_6, V3_7
 from tests.support.programs import require

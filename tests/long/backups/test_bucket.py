@@ -1,7 +1,5 @@
 """A cluster that backs up to a bucket has all kinds of trouble, and is then destroyed."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Recovery from quorum loss in the cluster of ``tkv cluster``, whose members cannot be invited."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 

@@ -1,7 +1,5 @@
 """Compares ``--force-new-cluster`` with etcd's, after a majority was lost."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

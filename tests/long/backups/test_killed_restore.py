@@ -1,7 +1,5 @@
 """``snapshot restore`` that is killed at any moment."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

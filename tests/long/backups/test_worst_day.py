@@ -1,7 +1,5 @@
 """All machines of a cluster are destroyed, and the commands of docs/backup.md bring it back with its trust."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Clusters that manage their certificates, and their clients. All processes of a test can share a false clock."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Managed certificates together with earlier releases, with etcd, and with snapshots."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``tkv certs rotate-ca`` on three members."""
 
-from __future__ import annotations
-
 from tests.long.certificates.managedcase import ManagedCase, certificates_in
 from tests.support.servers.launchers.cluster import start_together, until
 

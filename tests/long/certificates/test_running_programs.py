@@ -1,7 +1,5 @@
 """Programs that have read their CA file only once keep working after ``tkv certs rotate-ca``, or are named by it."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

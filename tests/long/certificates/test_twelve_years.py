@@ -1,7 +1,5 @@
 """Nobody looks after a cluster's certificates for twelve years."""
 
-from __future__ import annotations
-
 import subprocess
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A leader that is merely busy looks slower than its followers, but so would its successor."""
 
-from __future__ import annotations
-
 from bench.headline.generators import EtcdBenchmark, Load, Method
 from tests.long import scaled
 from tests.support.servers.cases.case import ServerCase

@@ -4,8 +4,6 @@ event once and in order.
 If ``TWISTEDKV_SCALE`` makes the run two minutes or longer, an audit follows each fault.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.long import scaled

@@ -4,8 +4,6 @@ libfaketime changes a process's wall clock and not its monotonic clock, as the k
 clock.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What operators do with a running cluster: inspect it, move the leadership, and continue with one member."""
 
-from __future__ import annotations
-
 import re
 
 from tests.support.load.writing import Writer, missing

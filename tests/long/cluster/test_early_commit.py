@@ -4,8 +4,6 @@ The follower is 200 ms from the leader. The third member is next to the leader, 
 its syncs take 600 ms. The leader therefore commits each write 100 ms after the follower has acknowledged it.
 """
 
-from __future__ import annotations
-
 from contextlib import ExitStack, closing
 from pathlib import Path
 from tempfile import TemporaryDirectory

@@ -1,8 +1,6 @@
 """One of three members has a full disk. It reports that, the others continue, and it recovers when there is space
 again."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

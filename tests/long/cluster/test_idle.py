@@ -1,7 +1,5 @@
 """The CPU time of an idle cluster."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

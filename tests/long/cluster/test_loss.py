@@ -1,7 +1,5 @@
 """Each member of a cluster is killed in turn while clients continue."""
 
-from __future__ import annotations
-
 from tests.support.load.writing import Writer, missing
 from tests.support.servers.cases.clustercase import SHORT_LOG, ClusterCase
 

@@ -1,7 +1,5 @@
 """Quotas on many keys, and in a cluster that is being upgraded."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """Random flips in databases, a leader of etcd, and power cuts while a member heals."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Replicas as processes: under faults, on a shared port, and beside members that know no replicas."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from copy import copy

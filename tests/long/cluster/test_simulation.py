@@ -1,7 +1,5 @@
 """Many simulated clusters, and faulty members that the simulation must detect."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """More simulations of a single member than ``make test`` has time for."""
 
-from __future__ import annotations
-
 from tests.simulation.seedscase import SeedsCase
 
 

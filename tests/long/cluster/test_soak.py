@@ -1,7 +1,5 @@
 """Many watchers under load."""
 
-from __future__ import annotations
-
 from tests.long import scaled
 from tests.support.load.soak_watch import soak, visit
 from tests.support.servers.cases.case import ServerCase

@@ -1,7 +1,5 @@
 """A cluster of an earlier release is upgraded to this one under load."""
 
-from __future__ import annotations
-
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.load.observers import WatchObserver
 from tests.support.load.writing import Writer, missing

@@ -3,8 +3,6 @@
 The command lines are in ``command_lines/*.txt``; :mod:`tests.support.comparison.command_lines` explains the format.
 """
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from itertools import repeat
 from pathlib import Path

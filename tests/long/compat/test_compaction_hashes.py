@@ -1,7 +1,5 @@
 """Clusters of twistedkv and etcd 3.5, 3.6 and 3.7 whose leader compares the members' compaction hashes."""
 
-from __future__ import annotations
-
 from tests.support.etcd import V3_6, V3_7
 from tests.support.servers.cases.case import ServerCase
 from tests.support.servers.launchers.cluster import ClusterOfProcesses, until

@@ -1,8 +1,6 @@
 """Thousands of random requests to twistedkv, etcd 3.5 and 3.7. The comparison itself is tested with falsified
 responses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import deepcopy
 

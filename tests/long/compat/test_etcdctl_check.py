@@ -1,7 +1,5 @@
 """A member passes ``etcdctl check`` with its small load."""
 
-from __future__ import annotations
-
 from tests.support.clients.etcdctl import EtcdctlCommand, run
 from tests.support.etcd import REFERENCE
 from tests.support.servers.cases.case import ServerCase

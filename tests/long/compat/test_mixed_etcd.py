@@ -1,7 +1,5 @@
 """Clusters that mix members of twistedkv with those of etcd 3.5, 3.6 and 3.7, under load."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,8 +1,6 @@
 """Long random sequences of watches, leases, locks and elections. The comparison itself is tested with falsified
 streams."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from google.protobuf.message import Message

@@ -1,7 +1,5 @@
 """Users, roles and permissions, with the releases of etcd that :mod:`tests.compat.api.test_users` leaves out."""
 
-from __future__ import annotations
-
 from tests.support.comparison.permissions import same_error
 from tests.support.comparison.users import UsersCase
 from tests.support.servers.launchers.processes import Etcd36Process, Etcd37Process, EtcdProcess

@@ -1,7 +1,5 @@
 """Long random sequences for the v2 API. The comparison itself is tested with falsified responses."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import replace

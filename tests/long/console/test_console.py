@@ -1,7 +1,5 @@
 """Tests of the console that need several members, many tabs or much data, or that repeat a step many times."""
 
-from __future__ import annotations
-
 import re
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """The console works with etcd, too. tests/console has the details; these tests use each view once."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import ClassVar

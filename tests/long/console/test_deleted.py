@@ -1,7 +1,5 @@
 """A deletion of thousands of revisions is found and brought back. etcd rations such a history, and twistedkv not."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from playwright.sync_api import expect

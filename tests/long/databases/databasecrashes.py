@@ -1,7 +1,5 @@
 """A member on a database server. Both are killed repeatedly under load, alone and together."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from random import Random
 from threading import Lock

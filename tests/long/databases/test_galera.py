@@ -1,7 +1,5 @@
 """A member on a Galera cluster of three nodes."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from functools import partial

@@ -1,7 +1,5 @@
 """Galera's limit for transactions, and the readers that it aborts."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.clientside.storagecommands import StorageCase

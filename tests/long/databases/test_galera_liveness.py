@@ -1,7 +1,5 @@
 """What a session learns about a node of a Galera cluster that does not answer, and what follows from giving it up."""
 
-from __future__ import annotations
-
 import os
 import signal
 from concurrent.futures import ThreadPoolExecutor

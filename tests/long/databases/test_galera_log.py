@@ -1,7 +1,5 @@
 """``--log-in-storage`` on Galera."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.mysql.logcase import ScratchDatabase

@@ -1,7 +1,5 @@
 """Galera nodes that leave their cluster, and clusters that only seem to be one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

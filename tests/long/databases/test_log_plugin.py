@@ -1,7 +1,5 @@
 """The plugin with a log in ``examples/plugins``, with each driver: a server that crashes, and a suspended process."""
 
-from __future__ import annotations
-
 from tests.support.load.standbycase import RestartMixin, SuspendedProcessMixin
 from tests.support.servers.cases.logplugin import LogPluginCase, LogPluginMixin
 

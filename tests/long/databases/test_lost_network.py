@@ -4,8 +4,6 @@ PostgreSQL, the two processes and the clients are on machines of their own; see
 :mod:`tests.support.servers.faults.network`.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Sequence

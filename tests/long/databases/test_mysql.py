@@ -1,7 +1,5 @@
 """The crash tests on MariaDB, or on the ``mysqld`` that ``TWISTEDKV_MYSQLD`` names."""
 
-from __future__ import annotations
-
 from tests.long.databases import databasecrashes
 from tests.mysql.logcase import LogServer
 

@@ -1,7 +1,5 @@
 """The SQL plugins of ``examples/plugins`` with each driver: the contract, kills, encryption and ``tkv storage``."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.support.load.crash import CrashTest

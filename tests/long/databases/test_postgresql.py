@@ -1,7 +1,5 @@
 """The crash tests on a PostgreSQL server."""
 
-from __future__ import annotations
-
 from tests.long.databases import databasecrashes
 from tests.support.servers.launchers.postgresql import Server, connect
 

@@ -1,7 +1,5 @@
 """Clusters of three members with PostgreSQL. tests/postgresql has the same cases for a single member."""
 
-from __future__ import annotations
-
 from tests.postgresql.membercase import DisklessProcess, LogInStorageCase
 from tests.support.servers.cases.standby import StandbyProcess, standby_options
 from tests.support.servers.launchers.postgresql import connect

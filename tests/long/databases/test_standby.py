@@ -1,7 +1,5 @@
 """A standby takes over many times under load, and from a process that is suspended."""
 
-from __future__ import annotations
-
 import time
 from statistics import median
 

@@ -1,7 +1,5 @@
 """Clients of three agents increment a counter under one lock, while agents and members are killed and cut off."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Consul's catalog with agents of this release and of release 1.1."""
 
-from __future__ import annotations
-
 import subprocess
 
 from tests.support.released.program import EarlierTkv

@@ -1,7 +1,5 @@
 """Programs lead, mirror keys and stay registered while their cluster is killed, paused, compacted and upgraded."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Services stay as they were while the cluster is down, and afterwards; with etcd, too."""
 
-from __future__ import annotations
-
 import json
 import time
 

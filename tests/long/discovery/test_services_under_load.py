@@ -3,8 +3,6 @@
 ``TWISTEDKV_SCALE`` is the number of runs.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time

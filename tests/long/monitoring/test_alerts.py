@@ -3,8 +3,6 @@
 Each minute in the rules is a second here. The test solves the problems with the commands from the alerts' descriptions.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from datetime import timedelta

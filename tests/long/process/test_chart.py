@@ -1,7 +1,5 @@
 """The life of a release of the Helm chart: upgrades, other numbers of members, and restores."""
 
-from __future__ import annotations
-
 import base64
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A member is killed many times under load. The audit that checks it is tested as well."""
 
-from __future__ import annotations
-
 import shutil
 from random import Random
 

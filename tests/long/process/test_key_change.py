@@ -1,7 +1,5 @@
 """Power cuts while a member under writes changes its encryption key. Needs root, and mkfs.ext4 from e2fsprogs."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

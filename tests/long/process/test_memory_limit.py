@@ -1,7 +1,5 @@
 """A real process stores more values than fit in its memory limit."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import closing
 from unittest import skipUnless

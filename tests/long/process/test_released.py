@@ -3,8 +3,6 @@
 This data has private keys, so each test runs the earlier release to create it.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """The benchmarks run, and notice what they are meant to notice."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The comparisons with etcd ignore what etcd leaves undefined, and nothing else."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The headline benchmark counts only what has succeeded, and reports what it has measured."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

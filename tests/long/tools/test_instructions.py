@@ -1,7 +1,5 @@
 """``python -m bench.instructions`` notices slowdowns, also where the recorded figures do not hold."""
 
-from __future__ import annotations
-
 import ast
 import shutil
 import subprocess

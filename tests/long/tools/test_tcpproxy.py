@@ -1,7 +1,5 @@
 """The proxy that simulates network faults: it forwards, resets or delays data."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

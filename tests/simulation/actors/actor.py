@@ -1,7 +1,5 @@
 """The base class of clients and administrators, each of which is a coroutine."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
 from typing import Any
 

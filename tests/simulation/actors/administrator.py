@@ -5,8 +5,6 @@ the old configuration, because a removed member may die before it passes the cha
 machine and starts with an empty log.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

@@ -1,7 +1,5 @@
 """All who act in one run, as its plan says."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """An administrator who invites members and replaces the CA, and the login of an invited user."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -4,8 +4,6 @@ Each response is immediately compared with the true history. It must not be olde
 before the request. All operations on a key are also recorded, and checked for linearizability at the end.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.simulation.actors.actor import Actor

@@ -1,7 +1,5 @@
 """The connections of simulated clients: real HTTP/2 and gRPC, and real TLS if the port has it, without a socket."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Self

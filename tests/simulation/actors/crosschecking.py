@@ -4,8 +4,6 @@ There is one exception. A leader answers for leases without a quorum for a momen
 miss what its successor has done; see :mod:`twistedkv.server.core.leaseclock`.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

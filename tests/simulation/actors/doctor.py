@@ -1,7 +1,5 @@
 """An administrator who has the members test their links and their backups, as `tkv doctor` does."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.simulation.actors.actor import Actor

@@ -4,8 +4,6 @@ A guest connects through the member's port, with a password or with the certific
 not read its responses for seconds, so that its requests wait while an administrator shuts it out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from math import inf

@@ -4,8 +4,6 @@ Each client creates a lease, attaches a key to it, renews it through any member 
 abandons it. When a member applies the revocation of a lease, the time is compared with what its owner was promised.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.simulation.actors.actor import Actor

@@ -1,7 +1,5 @@
 """An administrator who gives a member another peer URL, and does not tell the cluster."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

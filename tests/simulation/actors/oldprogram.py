@@ -1,7 +1,5 @@
 """A program that has read its CA file once, before any replacement, as etcd's Go client does."""
 
-from __future__ import annotations
-
 import ssl
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A client that logs in once, renews its certificate, and is never shut out."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -3,8 +3,6 @@
 :mod:`tests.simulation.checks.quotas` judges what they are told.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import count
 from typing import Any

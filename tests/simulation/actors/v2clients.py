@@ -4,8 +4,6 @@ acknowledged before the request.
 :mod:`tests.simulation.checks.raft` checks that all members have the same v2 store.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ If the connection is lost, the client continues with another member, after the l
 completely. If that revision was compacted, the watch is cancelled, and the client continues at the compact revision.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

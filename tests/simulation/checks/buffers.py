@@ -1,7 +1,5 @@
 """A member's buffers stay within their limits, whatever it waits for and whoever does not read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 

@@ -3,8 +3,6 @@
 That no lease ends too early is checked by :mod:`tests.simulation.actors.leasing`.
 """
 
-from __future__ import annotations
-
 from tests.simulation.checks.truth import Violation
 from tests.simulation.machines.clock import ProcessTime
 from twistedkv.server.member import Member

@@ -3,8 +3,6 @@
 No commit index serves as proof, because that of a follower may still depend on its own sync.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from tests.simulation.checks.truth import Violation

@@ -1,7 +1,5 @@
 """The history of all client operations. Revisions are checked immediately, linearizability of each key at the end."""
 
-from __future__ import annotations
-
 from math import inf
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A member stays who it is: its name is its own, a replica has no vote, and the others know where it listens."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.simulation.checks.truth import Violation

@@ -8,8 +8,6 @@ linearizable if that of each object is (Herlihy & Wing 1990, locality).
 An operation without a response may have taken effect at any time after its request, or never.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum
 from math import inf

@@ -3,8 +3,6 @@
 So it neither expires early, nor does another client take it or release it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from tests.simulation.checks.truth import Truth, Violation

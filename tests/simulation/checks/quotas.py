@@ -7,8 +7,6 @@ fitted at some moment between its request and its entry. The member also keeps r
 only writes at different members can exceed a limit together.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ Election safety, log matching, leader completeness and state machine safety are 
 writes to its log or applies an entry. Its term, indexes and revision are checked after each of its calls.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 from zlib import crc32

@@ -3,8 +3,6 @@
 There is one exception, which ``docs/troubleshooting.md`` describes: see :func:`needs_new_cluster`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 What could be restored stays restorable for as long as ``--backup-keep`` promises. All of that holds with wrong clocks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A member that has confirmed a revocation refuses the keys, and has closed their connections."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.simulation.checks.truth import Violation

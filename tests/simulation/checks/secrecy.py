@@ -1,7 +1,5 @@
 """With encryption, no plain value reaches a file, the database or the bucket, not even for a moment."""
 
-from __future__ import annotations
-
 import os
 import zlib
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 That holds whatever else was revoked or replaced, and however wrong the clocks were.
 """
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 from typing import Any

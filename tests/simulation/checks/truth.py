@@ -3,8 +3,6 @@
 The results on other members and all responses to clients are compared with it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterable
 from typing import NamedTuple

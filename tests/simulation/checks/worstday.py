@@ -1,7 +1,5 @@
 """If all members were lost now, a restore of any moment would have the current CA, its keys, and all revocations."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.simulation.machines.bucket import SimulatedBucket

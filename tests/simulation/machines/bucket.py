@@ -1,7 +1,5 @@
 """The place of the backups, which all members share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from random import Random
 

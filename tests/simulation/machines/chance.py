@@ -3,8 +3,6 @@
 The member draws them from the system, as it must. So they are replaced where they come from.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from functools import partialmethod

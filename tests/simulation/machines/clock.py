@@ -1,7 +1,5 @@
 """The simulated clock, and a view of it for each process, whose calls stop when the process pauses or dies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """What is wrong with a machine at the moment."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random

@@ -4,8 +4,6 @@ Both can refuse writes and fail reads. In a power failure they lose some of the 
 always the newest ones. A failed sync loses them, too, but a second one succeeds.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterable
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """Snapshots and requests between two members, which take several steps."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any, NamedTuple, Protocol

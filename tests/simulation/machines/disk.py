@@ -3,8 +3,6 @@
 Its writes can be torn at any sector, fail because the disk is full, or be lost by a failing sync.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Sequence

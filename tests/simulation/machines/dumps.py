@@ -1,7 +1,5 @@
 """A restore of an old copy that has broken off, so that the tables of an SQLite file are from two moments."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping
 from contextlib import closing

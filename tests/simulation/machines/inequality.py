@@ -1,7 +1,5 @@
 """Lasting differences between the members' disks and between their links."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """A simulated machine with its disks, on which one member runs and restarts."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple

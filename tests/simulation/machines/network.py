@@ -4,8 +4,6 @@ Messages are encoded, so that members share no objects. As with real connections
 dies, and its peers notice that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from random import Random

@@ -1,7 +1,5 @@
 """Subclasses of a member's parts that report their actions to the checks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

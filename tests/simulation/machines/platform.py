@@ -1,7 +1,5 @@
 """What a simulated process gives its member in place of clocks, threads, disks and sockets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """A simulated process: the same :class:`~twistedkv.app.service.MemberService` as in a real one, on another platform."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any

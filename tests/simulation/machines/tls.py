@@ -1,7 +1,5 @@
 """TLS in simulated time. The handshakes are real, but OpenSSL would compare the dates with the system's clock."""
 
-from __future__ import annotations
-
 import ssl
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Simulated threads, whose calls take as long as the device that they wait for."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial

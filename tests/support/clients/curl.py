@@ -1,7 +1,5 @@
 """curl as a client of the HTTP API. Each request is a process, so a test can do other things while it waits."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tempfile

@@ -1,7 +1,5 @@
 """Runs etcdctl, and masks what differs between servers in its output."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Runs etcdctl's v2 commands (``ETCDCTL_API=2``, up to etcd 3.5), and masks what differs between servers."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A client for the random sequences, with calls over gRPC and the gateway, streams, observers, and calls that block."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 

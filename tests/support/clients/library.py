@@ -1,7 +1,5 @@
 """Our own client library, connected to servers of a test."""
 
-from __future__ import annotations
-
 from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 from twistedkv.client import Client
 

@@ -1,7 +1,5 @@
 """Runs command-line clients against a server: etcdctl, etcdutl and twistedkvctl."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

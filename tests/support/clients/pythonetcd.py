@@ -1,7 +1,5 @@
 """Helpers for tests with python-etcd 0.4.5: clients over mutual TLS, and calls in separate threads."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from threading import Thread

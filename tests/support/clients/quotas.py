@@ -1,7 +1,5 @@
 """Sets and lists the quotas of a running server."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from google.protobuf.message import Message

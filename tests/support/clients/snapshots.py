@@ -1,7 +1,5 @@
 """Reads the snapshot of a server over gRPC."""
 
-from __future__ import annotations
-
 import hashlib
 
 from tests.support.clients.v3 import SNAPSHOT, GrpcioClient

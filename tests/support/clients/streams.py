@@ -3,8 +3,6 @@
 A thread reads each stream. A test waits for a condition on the list, and never for a fixed time.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import queue

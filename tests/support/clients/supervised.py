@@ -1,7 +1,5 @@
 """Programs for the tests of supervision, and a way to talk to the processes that run them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

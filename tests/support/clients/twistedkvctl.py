@@ -1,7 +1,5 @@
 """Runs twistedkvctl with an empty home directory."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Mapping

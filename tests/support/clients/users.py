@@ -1,7 +1,5 @@
 """Enables authentication on a server."""
 
-from __future__ import annotations
-
 from twistedkv.client import Client
 from twistedkv.pb.methods import AUTH_ENABLE, ROLE_ADD, USER_ADD, USER_GRANT_ROLE
 from twistedkv.pb.rpc_pb2 import AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest

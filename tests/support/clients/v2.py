@@ -6,8 +6,6 @@ with a length, chunked bodies, empty ones, interim 1xx responses, and bodies tha
 (RFC 9112).
 """
 
-from __future__ import annotations
-
 import re
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Single requests to the v2 API, each on a new connection."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from typing import Any

@@ -4,8 +4,6 @@ Tests of the server use grpcio because its HTTP/2, gRPC and TLS are independent 
 path of a method and protobuf messages, and both return a :class:`CallResult`.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

@@ -1,7 +1,5 @@
 """What doctor would find out about members, without any members."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twistedkv.admin.facts import MemberFacts

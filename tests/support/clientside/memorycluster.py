@@ -1,7 +1,5 @@
 """Servers in memory for tests of clients. All have the same state, like those of a cluster that is always in step."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from math import ceil

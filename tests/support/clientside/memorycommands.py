@@ -1,7 +1,5 @@
 """Runs tkv against servers in memory."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Coroutine, Mapping
 from types import ModuleType

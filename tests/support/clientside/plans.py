@@ -1,7 +1,5 @@
 """Makes and applies plans on a cluster in memory."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any, NamedTuple
 

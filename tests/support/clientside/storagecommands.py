@@ -1,7 +1,5 @@
 """A base class for tests of ``tkv storage``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Runs the commands that show a plan and ask, with a member in memory."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Commands that work on many keys."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 

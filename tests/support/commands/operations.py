@@ -1,7 +1,5 @@
 """Commands that examine a cluster, save its data, replace its members, or log in to it."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """``twistedkvctl v2``."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

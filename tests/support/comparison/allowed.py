@@ -4,8 +4,6 @@ A comparison reduces each response to its *parts*: the status, header fields, an
 object. It fails if a part differs that is not in :data:`ALLOWED`, and if a difference in there no longer occurs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

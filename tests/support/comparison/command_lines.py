@@ -17,8 +17,6 @@ Arguments and input may have variables:
   empty directory.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable

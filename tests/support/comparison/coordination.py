@@ -6,8 +6,6 @@ background work: compactions wait for their end (``physical``), and whoever runs
 where a step says so (``at_rest``).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from random import Random
 

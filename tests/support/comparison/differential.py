@@ -9,8 +9,6 @@ To run it manually, see ``python -m tests.support.comparison.differential --help
 of a difference. The shortest run that reproduces it has the same seed and that number of steps.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -1,7 +1,5 @@
 """The base class of tests that move data between etcd and twistedkv, by snapshot or by import."""
 
-from __future__ import annotations
-
 import os
 
 from tests import ROOT

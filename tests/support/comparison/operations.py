@@ -6,8 +6,6 @@ revisions around the compacted, the current and future ones come up; equal seeds
 sequences.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import Enum

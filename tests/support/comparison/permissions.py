@@ -4,8 +4,6 @@ Each request is made by one of the users, anonymously, or with an invalid token.
 :mod:`tests.support.comparison.differential`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random

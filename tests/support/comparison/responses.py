@@ -1,7 +1,5 @@
 """Compares the responses of twistedkv with those of etcd 3.5 and 3.7, for random requests and for special cases."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """The base class of tests that compare random sequences of watches, leases, locks and elections."""
 
-from __future__ import annotations
-
 from tests.support.clients.full import Falsify, FullClient
 from tests.support.comparison.differential import HashingProcess
 from tests.support.comparison.sequences import Run

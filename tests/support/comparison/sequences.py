@@ -11,8 +11,6 @@ the reference, and it also says how long to wait. Nothing here waits for a time 
 Run by hand with ``python -m tests.support.comparison.sequences --help``.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

@@ -1,7 +1,5 @@
 """The base class of tests of users, roles and permissions, beside etcd and in its clusters."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -4,8 +4,6 @@ Each table is a sequence whose first requests create the nodes for the others. T
 tables: the differential test gets them from etcd.
 """
 
-from __future__ import annotations
-
 from itertools import product
 
 from tests.support.clients.v2 import FORM, V2Request, form

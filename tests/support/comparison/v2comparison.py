@@ -5,8 +5,6 @@ close to each other, and remaining seconds, which may differ by one; on pages ot
 counters. The order of unsorted listings is ignored, because etcd's is that of a Go map.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

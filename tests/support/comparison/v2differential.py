@@ -7,8 +7,6 @@ To run it manually, see ``python -m tests.support.comparison.v2differential --he
 of a difference. The shortest run that reproduces it has the same seed and that number of steps.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

@@ -9,8 +9,6 @@ Left out is the request that is answered differently on purpose: an update (``pr
 value. Whether a path is a directory only the servers know, so such steps say that they are for files.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

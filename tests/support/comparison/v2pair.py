@@ -4,8 +4,6 @@ A long poll is compared when it is closed: then its path gets one more event, so
 before, and no timeout is necessary.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

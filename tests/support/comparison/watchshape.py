@@ -3,8 +3,6 @@
 Source: etcd's ``server/etcdserver/api/v3rpc/watch.go`` and ``server/storage/mvcc/watchable_store.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

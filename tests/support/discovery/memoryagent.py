@@ -1,7 +1,5 @@
 """Sends requests for Consul's API to an agent in memory."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Instances that are registered directly at a member in memory, for tests of those who read services."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from tests.support.clientside.memorycommands import MemoryCommandCase

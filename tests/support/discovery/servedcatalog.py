@@ -1,7 +1,5 @@
 """A catalog that follows a cluster in memory, and the keys of instances in each state."""
 
-from __future__ import annotations
-
 from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance

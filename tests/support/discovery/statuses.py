@@ -1,7 +1,5 @@
 """The keys of instances in each state, for tests of programs that read them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime
 

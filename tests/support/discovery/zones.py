@@ -1,7 +1,5 @@
 """DNS zones in memory, for tests of discovery."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.names import dns

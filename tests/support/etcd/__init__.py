@@ -4,8 +4,6 @@ Each version has a directory here with its ``go.mod`` and ``go.sum``. ``make etc
 missing; the tests only use the result.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

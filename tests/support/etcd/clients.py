@@ -1,7 +1,5 @@
 """Programs in Go that use etcd's client. Each is built when it is first needed."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """The commands and options of etcd's tools, read from their shell completion."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Programs that are built or installed once for the tests, and kept outside the checkout."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

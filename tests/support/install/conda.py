@@ -1,7 +1,5 @@
 """Programs from conda-forge."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Creates virtual environments, and installs packages into them."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

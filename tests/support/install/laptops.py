@@ -4,8 +4,6 @@ It hides the names, the modules and the files that the system lacks, and sets ``
 and the modules that have chosen their implementation before remain those of Linux.
 """
 
-from __future__ import annotations
-
 import builtins
 import errno
 import io

@@ -3,8 +3,6 @@
 :mod:`tests.install.test_packaging` runs it with other versions of Python and of the dependencies.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

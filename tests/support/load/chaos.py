@@ -7,8 +7,6 @@ out twice, the watcher must have seen everything, and every member must have the
 changes are not covered.
 """
 
-from __future__ import annotations
-
 import re
 import statistics
 import threading

@@ -6,8 +6,6 @@ and compares it with the acknowledged writes, with those in doubt when the serve
 model calculates.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Many client connections with little CPU time: non-blocking TLS sockets in one epoll loop."""
 
-from __future__ import annotations
-
 import select
 import socket
 import ssl

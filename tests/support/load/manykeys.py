@@ -1,7 +1,5 @@
 """Fills a server with many keys, whose values can be calculated from their numbers."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from random import Random

@@ -3,8 +3,6 @@
 It is written from the rules of the API and was compared with etcd. It shares no code with the server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 Both use another member if one fails; see :mod:`tests.support.load.witnesses`.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 

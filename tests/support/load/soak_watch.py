@@ -5,8 +5,6 @@ all keys only starts reading when the others have finished. The events are compa
 got. One event loop in one process runs all clients.
 """
 
-from __future__ import annotations
-
 import re
 import time
 import urllib.request

@@ -1,7 +1,5 @@
 """The crash test for a member with a standby, which takes over after each kill."""
 
-from __future__ import annotations
-
 import time
 from random import Random
 

@@ -1,7 +1,5 @@
 """A member with a standby, and the cases that tests/long repeats with more rounds and real timeouts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from random import Random

@@ -5,8 +5,6 @@ read and watch. If a member fails, they continue with another one. A wrong respo
 :class:`~tests.support.load.crash.Violation`, which :meth:`FailoverClient.check` raises.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

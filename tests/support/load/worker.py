@@ -4,8 +4,6 @@
 SIGTERM. The times are those of the monotonic clock, which all processes of a machine share.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

@@ -1,7 +1,5 @@
 """A client that writes continuously through any member, and records the acknowledged writes."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Runs the queries of the dashboard in ``contrib/grafana.json`` on a cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from typing import Any

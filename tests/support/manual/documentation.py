@@ -16,8 +16,6 @@ for any part of a line, and spaces at the end of a line can be left out.
 A comment ``<!-- not run: REASON -->`` before a block excludes it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

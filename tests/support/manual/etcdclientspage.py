@@ -1,7 +1,5 @@
 """A member and the certificates for the examples in ``docs/etcd-clients.md``."""
 
-from __future__ import annotations
-
 from tests.support.manual.documentation import Block, DocumentationCase, blocks, section
 
 

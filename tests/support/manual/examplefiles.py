@@ -1,7 +1,5 @@
 """The files in ``examples``. ``tests/unit/checks/test_examples.py`` checks that a test runs each of them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The storage plugins in ``examples/plugins``, which ``docs/plugins.md`` describes."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Final

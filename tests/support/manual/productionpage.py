@@ -1,7 +1,5 @@
 """Follows the sections of ``docs/production.md`` on machines of their own."""
 
-from __future__ import annotations
-
 import re
 
 from tests.support.manual.documentation import blocks, section

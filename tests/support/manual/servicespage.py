@@ -1,7 +1,5 @@
 """Runs ``docs/services.md`` with the real nginx, Prometheus and dig, and lets instances come and go."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

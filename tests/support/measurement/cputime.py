@@ -1,7 +1,5 @@
 """Measures the CPU time of code under test, without what earlier tests have left in the process."""
 
-from __future__ import annotations
-
 import gc
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Measures the pauses of this machine, so that a test with a time limit does not blame them on the product."""
 
-from __future__ import annotations
-
 import threading
 import time
 from typing import Final, Self

@@ -1,7 +1,5 @@
 """Counts the work of code under test. Unlike a time, the count does not depend on the machine or its load."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import Self

@@ -1,7 +1,5 @@
 """Inputs on which a careless algorithm takes quadratic time. Tests check the results, and a benchmark the time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 

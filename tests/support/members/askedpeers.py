@@ -1,7 +1,5 @@
 """A fake peer transport for code that only sends requests to other members. The test provides the responses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

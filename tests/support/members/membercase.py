@@ -1,7 +1,5 @@
 """Base classes for tests of one real member, whose clock the test controls."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A transport without connections, for a single member."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from twisted.internet.defer import Deferred, fail

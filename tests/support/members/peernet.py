@@ -1,7 +1,5 @@
 """Several ``Peers`` in one process, with a common clock, connected by a network in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 There is no TLS: a call has the certificate that the test gives it, as if the handshake had accepted it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta

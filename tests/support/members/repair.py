@@ -1,7 +1,5 @@
 """Members whose databases can fail, each in a real :class:`MemberService`, with a simulated clock and network."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A replicated state with its database, to which tests apply log entries without Raft."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 from typing import Any

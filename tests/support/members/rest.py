@@ -1,7 +1,5 @@
 """The HTTP API of a real member in memory, with clients that speak HTTP/1.1 to it."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from typing import Any, NamedTuple

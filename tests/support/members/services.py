@@ -1,7 +1,5 @@
 """The real services of the API on a real member in memory (see :mod:`.station`), without a port."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from random import Random

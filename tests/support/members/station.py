@@ -7,8 +7,6 @@ Base classes for tests put a station into a cluster: :mod:`.membercase` has it a
 the test plays, and :mod:`.wires` connects several stations.
 """
 
-from __future__ import annotations
-
 import errno
 from collections import deque
 from collections.abc import Callable, Sequence

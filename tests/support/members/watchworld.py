@@ -1,7 +1,5 @@
 """A watch hub for tests, with a store, a database, a clock and clients. All changes are recorded for comparison."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from math import inf

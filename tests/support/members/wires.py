@@ -3,8 +3,6 @@
 Messages are lost, delayed or reordered only if a scenario requests it. ``tests/simulation`` has random faults.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any

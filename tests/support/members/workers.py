@@ -1,7 +1,5 @@
 """Replacements for :class:`twistedkv.server.persistence.worker.StorageWorker` without a thread."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from queue import SimpleQueue

@@ -1,7 +1,5 @@
 """Other people's tools for OpenAPI. They are installed once, into an environment of their own in the tests' cache."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A call that records what its handler does with it."""
 
-from __future__ import annotations
-
 from twistedkv.errors import KVError
 from twistedkv.protocols.rpc import Call, CallHeaders, CallPeer, ServerMethod
 

@@ -1,7 +1,5 @@
 """Fakes shared by several tests: sockets without a network, and a minimal gRPC codec for the client port."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import Any

@@ -1,7 +1,5 @@
 """Support for tests of the gRPC codec: a client that uses the ``h2`` library, in memory, and simple methods."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from struct import pack
 from typing import Any

@@ -1,7 +1,5 @@
 """Fakes shared by the HTTP/1.1 tests: methods, a member view, a writer that records its output, and a connection."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any

@@ -1,7 +1,5 @@
 """Protobuf messages with random fields."""
 
-from __future__ import annotations
-
 import random
 import string
 

@@ -1,7 +1,5 @@
 """A port over a simulated network, with fake protocols."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.testing import MemoryReactorClock

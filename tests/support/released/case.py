@@ -4,8 +4,6 @@ The archives here are data directories and dumps, named after the commit of the 
 was killed while its WAL was ahead of its database. The module ``make`` lists the contents and creates more.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from typing import Any

@@ -5,8 +5,6 @@ tests.support.released.make VERSION``. An archive is named after the release's c
 database and some only in the log, which the tests rely on.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import subprocess

@@ -4,8 +4,6 @@
 use the result. Each has the dependencies that it declares.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence

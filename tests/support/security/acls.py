@@ -1,7 +1,5 @@
 """Access control lists of files, without the programs for them."""
 
-from __future__ import annotations
-
 import os
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Keys for encryption at rest, and a search for what they should hide."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Two members have the same keys inside a user's ranges, and different ones outsid
 them apart.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from google.protobuf.message import Message

@@ -1,7 +1,5 @@
 """The functions that create certificates, with the real time and the real machine, for tests that use real TLS."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The CAs of a platform such as SPIRE, and the certificates that they give to workloads."""
 
-from __future__ import annotations
-
 import json
 import warnings
 from base64 import b64encode

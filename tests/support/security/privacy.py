@@ -1,7 +1,5 @@
 """Checks file permissions, for tests of files that a member creates."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Lists of revoked certificates."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 

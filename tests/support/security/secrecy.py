@@ -1,7 +1,5 @@
 """What counts as a secret. The rules in Python and those in the console's page must both pass these cases."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _WORDS: Final = (

@@ -1,7 +1,5 @@
 """Damage that reads and the scan must find in every SQL database."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from tests.support.storage.databases import OnDatabase

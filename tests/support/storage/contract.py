@@ -1,7 +1,5 @@
 """Adapts the storage contract to the backends that keep their rows in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cached_property, wraps
 

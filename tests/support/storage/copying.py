@@ -1,7 +1,5 @@
 """Copying a database into an SQL database, and back."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

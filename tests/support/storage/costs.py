@@ -1,7 +1,5 @@
 """Keys of old revisions, compactions and large values in an SQL database: the results, and the work that they take."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

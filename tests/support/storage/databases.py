@@ -1,7 +1,5 @@
 """An empty SQL database for each test, and other programs that use it beside the member."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import subprocess

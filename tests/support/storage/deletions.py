@@ -1,7 +1,5 @@
 """Large deletions in every SQL database."""
 
-from __future__ import annotations
-
 from random import Random
 
 from sqlalchemy import event

@@ -1,7 +1,5 @@
 """Files in etcd's formats, with a small example of each kind of content."""
 
-from __future__ import annotations
-
 import json
 from hashlib import sha256
 

@@ -1,7 +1,5 @@
 """Flips bits in SQLite files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -1,7 +1,5 @@
 """HashKV in one call."""
 
-from __future__ import annotations
-
 from twistedkv.storage.backend import Backend
 from twistedkv.storage.mvcc.hashkv import KVHash
 

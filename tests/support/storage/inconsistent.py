@@ -1,7 +1,5 @@
 """A member whose tables are from different moments, as after a bad dump or restore, on every SQL database."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

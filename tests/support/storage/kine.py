@@ -1,7 +1,5 @@
 """Tests of ``storage import --kine`` that run on each database."""
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 from pathlib import Path

@@ -5,8 +5,6 @@ and compaction deletes nothing.
 Source of the rules: etcd ``server/etcdserver/apply.go`` and ``server/storage/mvcc``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Small reads of old revisions take one statement in every SQL database, so that a distant one costs one round trip."""
 
-from __future__ import annotations
-
 from sqlalchemy import event
 
 from tests.support.storage.databases import OnDatabase

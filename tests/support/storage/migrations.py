@@ -1,7 +1,5 @@
 """Migrations of databases that earlier releases have written, also beside the tables of other programs."""
 
-from __future__ import annotations
-
 import signal
 
 from sqlalchemy import Engine, MetaData, NullPool, create_engine, insert, inspect, select, text

@@ -1,7 +1,5 @@
 """What :func:`~twistedkv.storage.previous.previous_rows` must find in any database."""
 
-from __future__ import annotations
-
 from twistedkv.storage.backend import Batch, pack
 from twistedkv.storage.contract import put, tombstone
 from twistedkv.storage.contract.case import BackendCase

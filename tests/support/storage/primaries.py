@@ -1,7 +1,5 @@
 """Tests for every database server: a URL with two servers whose roles change."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from typing import Any

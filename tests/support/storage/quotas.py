@@ -1,7 +1,5 @@
 """A member that keeps its quotas in a database server."""
 
-from __future__ import annotations
-
 from tests.support.clients.quotas import list_quotas, set_quota
 from tests.support.servers.cases.case import ServerCase
 from tests.support.servers.launchers.processes import TwistedkvProcess

@@ -1,7 +1,5 @@
 """Restores backups into a database that can be compared with the original cluster."""
 
-from __future__ import annotations
-
 from twistedkv.config.options import Config
 from twistedkv.server.backup.archive import BackupArchive, no_progress
 from twistedkv.server.backup.replay import RestoredState, cluster_of, rebuilt

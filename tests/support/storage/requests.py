@@ -1,7 +1,5 @@
 """Random requests for a small set of keys, so that they interact. The same seed gives the same requests."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twistedkv.pb.rpc_pb2 import (

@@ -1,7 +1,5 @@
 """Tests of a database's space and quota, as mixins for each type of database."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The queries in ``docs/sql.md`` and ``examples/sql`` have the results that they promise, in every database."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from tests import ROOT

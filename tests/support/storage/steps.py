@@ -1,7 +1,5 @@
 """Runs the steps of the store and of the state to their end, with a database that answers at once."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 
 from twistedkv.scheduling.slices import SliceSize

@@ -1,7 +1,5 @@
 """The views show what the member has stored, in every database alike."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.support.storage.databases import WithBackend, with_unix_times

@@ -1,7 +1,5 @@
 """A write-ahead log for each test."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """What every durable log promises, wherever it is stored."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from hypothesis import strategies as st

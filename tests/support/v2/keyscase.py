@@ -1,7 +1,5 @@
 """The base class for tests that send requests for keys to the v2 API of one member."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -7,8 +7,6 @@ are all checked for each change. Nodes are returned as plain tuples with the fie
 Source: etcd ``server/etcdserver/api/v2store/{store,node,watcher_hub,watcher,event_history}.go``.
 """
 
-from __future__ import annotations
-
 import os
 import posixpath
 from collections import Counter

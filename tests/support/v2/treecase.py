@@ -1,7 +1,5 @@
 """A base class for tests of the v2 store's tree. It records events, and checks that failed requests change nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Trees of the v2 store for tests, with a cluster's members or with random content."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twistedkv.state.cluster.members import Membership

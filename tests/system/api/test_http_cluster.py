@@ -1,7 +1,5 @@
 """The HTTP API on followers, learners and replicas, and while members fail."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from tests.support.clients.curl import WANTS_EVENTS

@@ -1,7 +1,5 @@
 """The HTTP API as curl uses it, with both versions of HTTP, and with the options of a member that concern it."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from random import Random

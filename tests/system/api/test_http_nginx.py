@@ -1,7 +1,5 @@
 """The HTTP API behind nginx, which speaks HTTP/1.0 to the member and buffers responses unless it is told not to."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from contextlib import closing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Requests to the KV service for which etcd is no reference."""
 
-from __future__ import annotations
-
 from tests.support.clients.streams import GrpcStream
 from tests.support.clients.v3 import RANGE_STREAM
 from tests.support.servers.cases.case import ServerCase

@@ -4,8 +4,6 @@ A pause of the machine cannot fail these tests. How soon a lease expires, and th
 with a simulated clock in ``tests/unit/server/test_member.py`` and ``tests/unit/api/services/test_lease.py``.
 """
 
-from __future__ import annotations
-
 import time
 
 import grpc

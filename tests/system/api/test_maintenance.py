@@ -1,7 +1,5 @@
 """Clients are served during a snapshot and during a defragmentation. ``bench/worstcases.py`` measures their waits."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """Other people's tools read /openapi.json from a real member, and the member does what that document says."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

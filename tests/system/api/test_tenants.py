@@ -1,7 +1,5 @@
 """Two users share a member with mutual TLS, and each has a prefix."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 

@@ -1,7 +1,5 @@
 """Shell completion of commands, options and keys of twistedkvctl."""
 
-from __future__ import annotations
-
 import subprocess
 
 from tests.support.clients.etcdctl import environment_for

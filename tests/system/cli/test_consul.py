@@ -1,7 +1,5 @@
 """Consul's clients follow ``tkv service serve``, and its answers are those of a real Consul."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final

@@ -1,7 +1,5 @@
 """Consul's clients read and write keys through ``tkv service serve --consul-kv``, which answers like a real Consul."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

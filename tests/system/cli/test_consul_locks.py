@@ -1,7 +1,5 @@
 """Sessions, flags and transactions on two agents have the same results as on a real Consul."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from collections.abc import Iterable

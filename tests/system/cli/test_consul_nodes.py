@@ -1,7 +1,5 @@
 """Dead machines in Consul's catalog, with real agents: for Prometheus, and with few permissions."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

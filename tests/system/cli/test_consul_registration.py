@@ -1,7 +1,5 @@
 """Consul's clients register with ``tkv service serve --consul-register``, which answers like a real Consul."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

@@ -1,7 +1,5 @@
 """``tkv curl`` with the real curl."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Commands that report the state of a cluster, or measure it."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """doctor has real members test their links and their backups."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from threading import Event

@@ -1,7 +1,5 @@
 """Commands with an endpoint that is down."""
 
-from __future__ import annotations
-
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.launchers.processes import TwistedkvProcess, free_ports
 

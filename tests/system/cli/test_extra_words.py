@@ -1,7 +1,5 @@
 """Arguments that tkv ignores, as etcdctl does."""
 
-from __future__ import annotations
-
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.launchers.processes import TwistedkvProcess
 

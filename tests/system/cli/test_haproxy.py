@@ -1,7 +1,5 @@
 """The real HAProxy follows a service by the SRV records of ``tkv service serve``."""
 
-from __future__ import annotations
-
 import csv
 import io
 import shutil

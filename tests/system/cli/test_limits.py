@@ -1,7 +1,5 @@
 """tkv's ``--max-request-bytes`` and ``--max-recv-bytes``."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.clients.twistedkvctl import CommandCase

@@ -1,7 +1,5 @@
 """``make cluster`` as its user sees it: three members, one of which is killed and restarted."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

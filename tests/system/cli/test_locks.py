@@ -1,7 +1,5 @@
 """``lock`` and ``elect``."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

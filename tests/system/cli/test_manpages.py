@@ -1,7 +1,5 @@
 """man shows the pages of the server and of the client without warnings."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``member add``, ``replace``, ``settings`` and ``update``."""
 
-from __future__ import annotations
-
 import shutil
 
 from tests.support.clients.twistedkvctl import CommandCase

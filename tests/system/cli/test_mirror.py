@@ -1,7 +1,5 @@
 """``make-mirror``."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """How twistedkvctl finds its connection settings: saved profiles, and members on this machine."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """``service register``, ``run``, ``watch`` and ``render`` with real programs, signals and files."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

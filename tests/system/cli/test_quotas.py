@@ -1,7 +1,5 @@
 """``quota``, ``top --users`` and the refusals in other commands, with real members."""
 
-from __future__ import annotations
-
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.processes import TwistedkvProcess

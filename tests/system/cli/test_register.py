@@ -1,7 +1,5 @@
 """``service register`` with a file and with the flags of one instance, as a real process."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """``render`` as in a container: with bind mounts, and in a user namespace."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

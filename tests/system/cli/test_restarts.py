@@ -1,7 +1,5 @@
 """``run --on-change restart`` with real programs: turns, readiness, and settings that do not work."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -1,7 +1,5 @@
 """``revert --from-backup`` with a real member that has TLS, authentication and encryption."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

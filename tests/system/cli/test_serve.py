@@ -1,7 +1,5 @@
 """``tkv service serve`` refuses with one line what it cannot do, and has room for many clients."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """``snapshot save``."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

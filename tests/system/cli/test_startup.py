@@ -1,7 +1,5 @@
 """What tkv imports. It starts quickly only if it imports little; the time itself depends on the machine."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Standard streams that are closed or full end a command in an orderly way."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

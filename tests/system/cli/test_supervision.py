@@ -1,7 +1,5 @@
 """The supervision of programs, with real processes, signals and terminals."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The real Unbound, with the manual's settings and DNSSEC validation, forwards queries to ``tkv service serve``."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

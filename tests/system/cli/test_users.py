@@ -1,7 +1,5 @@
 """Commands that log in as a user, or show who a user is."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.clients.twistedkvctl import CommandCase

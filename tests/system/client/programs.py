@@ -1,7 +1,5 @@
 """The base class of tests that run programs beside a server."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The client for programs without an event loop, with a real server."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The catalog of services in programs with threads and with asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.support.servers.cases.case import ServerCase

@@ -1,7 +1,5 @@
 """Each kind of check, and the clients that run them."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

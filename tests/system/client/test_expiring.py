@@ -1,7 +1,5 @@
 """Keys with a TTL, written by the blocking client, ``tkv`` and HTTP in turn."""
 
-from __future__ import annotations
-
 import os
 from datetime import timedelta
 from urllib.request import Request, urlopen

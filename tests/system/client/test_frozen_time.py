@@ -1,7 +1,5 @@
 """The client in an application's test that stops the clock."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Twisted's HTTP client and Twisted's TLS options, with a real server."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

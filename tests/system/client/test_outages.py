@@ -1,7 +1,5 @@
 """Programs on asyncio that lead, mirror keys and are registered, while their server is killed, paused and stopped."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from pathlib import Path

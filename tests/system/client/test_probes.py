@@ -1,7 +1,5 @@
 """Checks on a real reactor, against servers that behave well and badly."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

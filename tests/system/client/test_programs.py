@@ -1,7 +1,5 @@
 """The client in programs as people write and run them, with a real server."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The client in threads without an event loop, under gevent, and after its own thread has ended."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

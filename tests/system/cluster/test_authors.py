@@ -1,7 +1,5 @@
 """The authors of changes, of which each member's audit log has a part."""
 
-from __future__ import annotations
-
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 

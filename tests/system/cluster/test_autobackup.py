@@ -1,7 +1,5 @@
 """Automatic backups of a cluster whose leader is killed."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from urllib.request import urlopen

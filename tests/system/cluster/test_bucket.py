@@ -1,7 +1,5 @@
 """Backups in a real S3 server. One test, because the server takes seconds to start."""
 
-from __future__ import annotations
-
 import os
 from datetime import UTC, datetime, timedelta
 

@@ -4,8 +4,6 @@ Most of the cost is starting a cluster, so each test does many things with one. 
 etcd, and tests/long has clusters under load.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A member whose data differs from the others' is detected at its start and at runtime."""
 
-from __future__ import annotations
-
 from tests.support.servers.cases.clustercase import QUICK, ClusterCase
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.processes import ServerFailed

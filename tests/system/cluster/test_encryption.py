@@ -1,7 +1,5 @@
 """Encryption at rest in real members with SQLite."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Members and clients that join with a token, and whose certificates are renewed and revoked."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

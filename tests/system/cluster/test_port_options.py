@@ -1,7 +1,5 @@
 """The options of the client port. tests/postgresql/test_http_api.py has the same test for a standby."""
 
-from __future__ import annotations
-
 from tests.support.load.crash import FAST_ELECTION
 from tests.support.servers.cases.portoptions import PortOptionsCase
 from tests.support.servers.launchers.processes import TwistedkvProcess

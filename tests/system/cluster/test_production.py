@@ -1,7 +1,5 @@
 """The switch that gives the members of all tests the features of a production cluster."""
 
-from __future__ import annotations
-
 from tests.support.security.encryption import MARKER, files_with
 from tests.support.servers.cases.case import ServerCase
 from tests.support.servers.launchers import production

@@ -4,8 +4,6 @@ Two of three members are running. The test plays the third one, which has never 
 connects with that member's id, and responds at its URL. ``test_peer_refusals`` compares the responses with etcd's.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

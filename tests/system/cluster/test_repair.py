@@ -1,7 +1,5 @@
 """A member whose database is damaged heals itself, or says which backup to restore."""
 
-from __future__ import annotations
-
 import shlex
 import sqlite3
 from contextlib import closing

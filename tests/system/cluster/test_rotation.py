@@ -1,7 +1,5 @@
 """All certificates of a cluster, including its CA, are replaced while clients use it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """A slow leader transfers the leadership by itself, while clients use all members."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Quotas stay with the data: in backups, copies and healed databases, also with encryption."""
 
-from __future__ import annotations
-
 from tests.support.clients.quotas import list_quotas, set_quota, use_of
 from tests.support.clients.v3 import GatewayClient
 from tests.support.security.encryption import OLD

@@ -1,7 +1,5 @@
 """The observers of the chaos test accept correct behaviour, and detect each kind of violation."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

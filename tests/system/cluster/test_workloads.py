@@ -1,7 +1,5 @@
 """Real clients with the certificates of a platform, at members with --workload-ca-file."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

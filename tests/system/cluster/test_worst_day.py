@@ -1,7 +1,5 @@
 """A member comes back from its backups and the key alone. tests/long has the whole drills."""
 
-from __future__ import annotations
-
 import shutil
 
 from tests.support.servers.cases.drill import DrillCase, documented

@@ -1,7 +1,5 @@
 """The command ``ui``: what it needs, how it opens a browser, and what its server answers."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Who may use the console that a member serves with --enable-ui."""
 
-from __future__ import annotations
-
 import json
 import ssl
 from collections import Counter

@@ -1,7 +1,5 @@
 """The Python examples of a page, the output that they announce, and a member to run them on."""
 
-from __future__ import annotations
-
 import atexit
 import io
 import re

@@ -3,8 +3,6 @@
 The modules named ``test_worst_day`` run those for disaster recovery.
 """
 
-from __future__ import annotations
-
 import os
 from datetime import UTC, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """The commands in docs/cluster.md work. Each machine is a directory with its own loopback address."""
 
-from __future__ import annotations
-
 import shutil
 
 from tests.support.servers.cases.drill import DrillCase, Machine, documented

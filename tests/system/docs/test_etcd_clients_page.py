@@ -1,7 +1,5 @@
 """etcdctl connects as ``docs/etcd-clients.md`` shows. ``tests/applications/test_etcd_clients.py`` runs the others."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.manual.documentation import Block

@@ -1,7 +1,5 @@
 """The examples in the documentation run, and print what they claim."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import io

@@ -1,7 +1,5 @@
 """The commands in docs/http.md, and the scripts in examples/http, work with the real curl, Node.js and nginx."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The manual's procedures for an operator work on a cluster from ``tkv setup``."""
 
-from __future__ import annotations
-
 import re
 import time
 import tomllib

@@ -1,7 +1,5 @@
 """The shell commands in the manual work."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

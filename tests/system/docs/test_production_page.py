@@ -1,7 +1,5 @@
 """The commands in ``docs/production.md`` and ``docs/upgrading.md``, and those that they print, work on new machines."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """The programs in ``examples/python`` do what their docstrings and ``docs/recipes.md`` say."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The commands for encryption in ``docs/security.md`` work. ``tests/system/cli/test_profiles.py`` runs the others."""
 
-from __future__ import annotations
-
 from tests import ROOT
 from tests.support.manual.documentation import Block, DocumentationCase
 from tests.support.programs import require

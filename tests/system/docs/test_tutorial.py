@@ -1,7 +1,5 @@
 """The tutorial works from start to end, and prints what it shows."""
 
-from __future__ import annotations
-
 import re
 import sys
 

@@ -1,7 +1,5 @@
 """The Python code in the manual and in ``examples``, and ordinary use of the client, pass ``mypy --strict``."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

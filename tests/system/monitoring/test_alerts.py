@@ -1,7 +1,5 @@
 """The alert rules in ``contrib/alerts.yml``."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Who learns the names of prefixes from the metrics."""
 
-from __future__ import annotations
-
 from urllib.request import urlopen
 
 from tests.support.clients.quotas import set_quota

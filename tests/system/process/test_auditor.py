@@ -1,7 +1,5 @@
 """The audit of the crash tests notices each kind of lost or changed write."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from twisted.trial.unittest import SynchronousTestCase

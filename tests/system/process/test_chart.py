@@ -1,7 +1,5 @@
 """The Helm chart renders, and the commands of its pods start a cluster."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

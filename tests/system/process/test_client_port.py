@@ -1,7 +1,5 @@
 """The client port on real sockets with mutual TLS, used by grpcio, http.client, OpenSSL and our own client."""
 
-from __future__ import annotations
-
 import http.client
 import socket
 import ssl

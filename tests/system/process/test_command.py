@@ -1,7 +1,5 @@
 """The command ``twistedkv`` as a shell or a service manager uses it, with etcd's options."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """The image and the Compose files in contrib start working members."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The systemd unit in contrib starts a working member."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import socket

@@ -1,7 +1,5 @@
 """Ports close the connections of clients that have disappeared, with real TCP and shorter times."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from typing import Any

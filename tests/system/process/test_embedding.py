@@ -1,7 +1,5 @@
 """Members inside another Twisted application, which here is trial."""
 
-from __future__ import annotations
-
 import atexit
 import gc
 import os

@@ -1,7 +1,5 @@
 """Which ports a member can use, before it listens on them."""
 
-from __future__ import annotations
-
 import socket
 from errno import EAFNOSUPPORT
 from typing import Any

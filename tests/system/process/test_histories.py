@@ -1,7 +1,5 @@
 """A member that has had data never starts empty, older, or with the log of another history, without saying so."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import sqlite3

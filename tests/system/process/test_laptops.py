@@ -1,7 +1,5 @@
 """What works on macOS and on Windows, in processes that imitate them."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

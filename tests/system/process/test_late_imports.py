@@ -3,8 +3,6 @@
 If a test reports a missing module, add it to ``LATE_IMPORTS`` in ``twistedkv/lateimports.py``.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Starting and stopping a member, a damaged write-ahead log, and signals under load."""
 
-from __future__ import annotations
-
 import http.client
 import os
 import re

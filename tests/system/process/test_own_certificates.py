@@ -1,7 +1,5 @@
 """A member with certificates that it has created itself: what its clients and other local users can access."""
 
-from __future__ import annotations
-
 import http.client
 import ssl
 from contextlib import closing

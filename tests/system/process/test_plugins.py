@@ -4,8 +4,6 @@ The one for a server is tested in ``tests/postgresql/test_plugin.py``, and DuckD
 ``tests/long/databases/test_plugins.py``.
 """
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT

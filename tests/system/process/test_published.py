@@ -3,8 +3,6 @@
 Only ports and directories are changed; see :class:`~tests.support.servers.launchers.command.CommandProcess`.
 """
 
-from __future__ import annotations
-
 import shlex
 import ssl
 from pathlib import Path

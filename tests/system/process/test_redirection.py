@@ -1,7 +1,5 @@
 """Tests never reach the developer's cluster: clients without URLs use the test server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Data directories of released versions can be opened."""
 
-from __future__ import annotations
-
 from tests.support.released.case import ReleasedCase
 
 

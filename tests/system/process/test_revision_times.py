@@ -1,7 +1,5 @@
 """When revisions were reached, with real processes and real time."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 from urllib.request import urlopen

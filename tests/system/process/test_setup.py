@@ -1,7 +1,5 @@
 """``tkv setup`` on empty machines. ``tests/system/docs/test_production_page.py`` follows the whole guide."""
 
-from __future__ import annotations
-
 import re
 
 from tests.support.servers.launchers.hosts import TKV, HostsCase

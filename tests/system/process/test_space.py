@@ -1,7 +1,5 @@
 """The space and the quota of a database in SQLite."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import sys

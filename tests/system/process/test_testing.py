@@ -1,7 +1,5 @@
 """The server for other people's test suites."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """``twistd twistedkv`` as a shell sees it: output on standard error and exit statuses, as a daemon or not."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

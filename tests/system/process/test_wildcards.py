@@ -1,7 +1,5 @@
 """Listening on all interfaces covers IPv4 and IPv6, as far as the machine supports them."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from errno import EAFNOSUPPORT

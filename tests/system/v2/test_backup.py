@@ -1,7 +1,5 @@
 """Backups contain the data of the v2 API."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

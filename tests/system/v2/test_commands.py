@@ -1,7 +1,5 @@
 """``twistedkvctl v2``."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pty

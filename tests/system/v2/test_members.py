@@ -1,7 +1,5 @@
 """Members and statistics of the v2 API in a cluster of three."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.clients.v2 import V2Request, V2Response, form

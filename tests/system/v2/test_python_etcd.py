@@ -1,7 +1,5 @@
 """The client python-etcd 0.4.5 over mutual TLS: all its methods, and how it interprets responses and errors."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from datetime import UTC, datetime

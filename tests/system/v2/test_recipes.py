@@ -5,8 +5,6 @@ implemented here: a key with a TTL that is created with ``prevExist=false`` and 
 queue of in-order keys of which the first one leads.
 """
 
-from __future__ import annotations
-
 import contextlib  # not its names: trial takes a module's "suppress" for a setting of its own
 import time
 from threading import Event

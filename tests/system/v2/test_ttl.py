@@ -1,7 +1,5 @@
 """Keys of the v2 API expire within a second after their TTL, and not before, even if members fail."""
 
-from __future__ import annotations
-
 import calendar
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Which problems of a cluster are found."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any

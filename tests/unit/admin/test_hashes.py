@@ -1,7 +1,5 @@
 """How ``doctor`` compares the data of members."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Replacing and removing members, and when that is refused."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager
 from copy import copy

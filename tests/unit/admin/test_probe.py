@@ -1,7 +1,5 @@
 """Reading the metrics and the clock of a server."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from twisted.trial.unittest import SynchronousTestCase

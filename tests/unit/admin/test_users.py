@@ -1,7 +1,5 @@
 """The permissions of teams, and what happens to the users and roles that exist already."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.clientside.memorycluster import MemoryClusterCase

@@ -1,7 +1,5 @@
 """What the metrics and doctor say about the workloads' CAs."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

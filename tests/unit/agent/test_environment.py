@@ -1,7 +1,5 @@
 """Making environment variables of keys."""
 
-from __future__ import annotations
-
 import json
 import os
 

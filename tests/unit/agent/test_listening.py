@@ -1,7 +1,5 @@
 """The DNS and HTTP servers as Twisted services, with real ports on loopback."""
 
-from __future__ import annotations
-
 import json
 import socket
 from typing import Any

@@ -1,7 +1,5 @@
 """Reading keys at one revision, and waiting for their changes."""
 
-from __future__ import annotations
-
 from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.agent.reads import MAX_SETTLE_S, TrackedReads
 

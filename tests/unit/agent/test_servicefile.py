@@ -1,7 +1,5 @@
 """The file of ``service register --file``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

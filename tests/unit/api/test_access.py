@@ -1,7 +1,5 @@
 """Identification of callers, and permissions for methods."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.trial.unittest import SynchronousTestCase

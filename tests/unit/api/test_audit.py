@@ -1,7 +1,5 @@
 """The audit trail."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from random import Random

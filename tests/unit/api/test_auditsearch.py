@@ -1,7 +1,5 @@
 """Who made a revision, according to the audit log."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory

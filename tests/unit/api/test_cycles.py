@@ -4,8 +4,6 @@ The member freezes its objects from time to time, and then no longer finds the c
 :mod:`twistedkv.app.process.garbage`. So each test freezes all objects while a request waits, and then ends it.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The certificate of a deleted user is worthless at once, also on a connection that is still open."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.reconcilers import peer_with

@@ -1,7 +1,5 @@
 """Calls that a learner or a member without a leader refuses, directly and over gRPC and JSON."""
 
-from __future__ import annotations
-
 import gc
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Large requests of the v2 API and for leases, on a member that runs one tiny slice in a turn."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Calls that are open while their user loses a right."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """What clients and load balancers learn from a standby."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.internet.task import Clock

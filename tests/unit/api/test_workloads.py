@@ -1,7 +1,5 @@
 """The calls of workloads, and what happens to those in progress when authentication is disabled."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember

@@ -1,7 +1,5 @@
 """A fake for the seam of :class:`~twistedkv.app.service.MemberService`: the function that adds a member's services."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from twisted.application.service import Service

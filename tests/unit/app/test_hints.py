@@ -1,7 +1,5 @@
 """The commands that a member prints for its user, and the certificates that they need."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """A member as a service of an application: what the application learns of its start, its failure and its stop."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from twisted.application.service import MultiService

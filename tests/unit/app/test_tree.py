@@ -1,7 +1,5 @@
 """The order in which an ``OrderedMultiService`` starts and stops its children."""
 
-from __future__ import annotations
-
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The pages for developers and the docstrings of packages name files and functions that exist."""
 
-from __future__ import annotations
-
 import ast
 import re
 

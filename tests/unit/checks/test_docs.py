@@ -1,7 +1,5 @@
 """The manual's links lead somewhere, and the messages that it quotes exist."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each file in ``examples`` is run by a test, explains itself, and is listed in the index."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The modules that a member imports at its start, and the names that other programs import."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

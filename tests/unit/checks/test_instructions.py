@@ -1,7 +1,5 @@
 """How ``python -m bench.instructions`` reads and judges counts; ``tests/long/tools/test_instructions.py`` runs it."""
 
-from __future__ import annotations
-
 from contextlib import redirect_stdout
 from io import StringIO
 

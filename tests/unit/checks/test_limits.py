@@ -7,8 +7,6 @@ The page lists only limits that users hit. Name the constant after each figure i
 For the default of a dataclass, name the class and the field. A figure in the text can name its constant, too.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import is_dataclass
 from pkgutil import resolve_name

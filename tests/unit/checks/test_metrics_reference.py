@@ -1,7 +1,5 @@
 """The generated reference of metrics is complete."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The commands in messages and help texts exist, with their options."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

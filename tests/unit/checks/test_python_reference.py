@@ -1,7 +1,5 @@
 """The generated reference of the Python API is complete, and its links work."""
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import re

@@ -1,7 +1,5 @@
 """twistedkvctl: what the administrators' commands refuse before they connect to a server."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.cli.failures import CommandError, ExitStatus

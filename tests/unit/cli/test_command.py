@@ -1,7 +1,5 @@
 """Where options may stand, and how commands may be abbreviated: as with etcdctl, whose parser is cobra."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Typed text becomes the same bytes in every command, and tables are readable in every locale."""
 
-from __future__ import annotations
-
 import io
 import json
 import locale

@@ -1,7 +1,5 @@
 """What a command adds to an error."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.cli.failures import hint

@@ -1,7 +1,5 @@
 """tkv: commands that need no running member."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The files of a local cluster."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

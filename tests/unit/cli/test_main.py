@@ -1,7 +1,5 @@
 """The list of commands."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import os

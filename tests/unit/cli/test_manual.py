@@ -1,7 +1,5 @@
 """``tkv help`` shows the manual, and the messages of the programs point to it."""
 
-from __future__ import annotations
-
 import ast
 import re
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The settings that commands take from an installed member."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

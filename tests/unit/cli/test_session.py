@@ -1,7 +1,5 @@
 """When a command's call is made without Twisted, and when all servers are tried."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

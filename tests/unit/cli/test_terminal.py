@@ -1,7 +1,5 @@
 """What commands do in a terminal."""
 
-from __future__ import annotations
-
 import signal
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Results that asyncio and Twisted both await."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

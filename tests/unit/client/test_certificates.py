@@ -1,7 +1,5 @@
 """Finding the certificates of a member on this machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The public client."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

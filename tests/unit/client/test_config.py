@@ -1,7 +1,5 @@
 """``Client()`` finds its servers as ``tkv`` does."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

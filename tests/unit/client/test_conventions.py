@@ -1,7 +1,5 @@
 """Idioms of the standard library and of other clients either work or are reported."""
 
-from __future__ import annotations
-
 import operator
 from copy import copy
 from functools import partial

@@ -1,7 +1,5 @@
 """Locks and elections among clients, also together with the server's own lock service."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError
 
 from tests.support.clientside.memorycluster import MemoryClusterCase

@@ -1,7 +1,5 @@
 """The names that programs import from the client library."""
 
-from __future__ import annotations
-
 import ast
 import builtins
 import inspect

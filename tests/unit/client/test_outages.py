@@ -1,7 +1,5 @@
 """Programs that lead, mirror keys or are registered, and go on after outages."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The client at a member that limits its user."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Text and JSON, keys that expire, updates, and locks with their own lease."""
 
-from __future__ import annotations
-
 from typing import Any, assert_type
 
 from tests.support.clientside.memorycluster import MemoryClusterCase

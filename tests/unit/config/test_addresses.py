@@ -1,7 +1,5 @@
 """The addresses that a member advertises if it listens on all interfaces."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from ipaddress import ip_address

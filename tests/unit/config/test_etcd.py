@@ -1,7 +1,5 @@
 """etcd's own way to configure a member: its YAML file, its feature gates, and flags without meaning here."""
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import replace
 from pathlib import Path

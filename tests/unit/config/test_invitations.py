@@ -1,7 +1,5 @@
 """Tokens, and the options ``--join`` and ``--address``."""
 
-from __future__ import annotations
-
 import textwrap
 from pathlib import Path
 

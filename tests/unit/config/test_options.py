@@ -1,7 +1,5 @@
 """Options: valid and invalid values, sources, and error messages."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

@@ -1,7 +1,5 @@
 """Messages without passwords."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.client.transport.endpoints import Endpoint, split_endpoints

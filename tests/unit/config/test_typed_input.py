@@ -1,7 +1,5 @@
 """Options and configuration files as people type them."""
 
-from __future__ import annotations
-
 import os
 from contextlib import chdir
 from pathlib import Path

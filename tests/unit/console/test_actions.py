@@ -1,7 +1,5 @@
 """Actions and streams of the console, with a server in memory."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 
 from tests.support.clientside.memorycluster import MemoryClusterCase

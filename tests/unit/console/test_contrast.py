@@ -1,7 +1,5 @@
 """The colours of the page have enough contrast."""
 
-from __future__ import annotations
-
 import re
 from importlib.resources import files
 from typing import Final

@@ -1,7 +1,5 @@
 """Deletions, and how far a search of the history has come, with a server in memory."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from collections.abc import AsyncGenerator, Awaitable
 from typing import Any

@@ -1,7 +1,5 @@
 """The latest changes and the services, with a server in memory."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from typing import Any
 

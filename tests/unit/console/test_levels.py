@@ -1,7 +1,5 @@
 """Levels of the key space, without a browser."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from random import Random
 from types import SimpleNamespace

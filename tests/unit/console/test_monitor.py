@@ -1,7 +1,5 @@
 """Samples of the members."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 from copy import copy
 from typing import Any, cast

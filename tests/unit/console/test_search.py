@@ -1,7 +1,5 @@
 """The search in names and values, without a browser."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """How browsers sign in, and how long that lasts."""
 
-from __future__ import annotations
-
 from ipaddress import IPv4Address
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """Who may use the console's server, and what it answers without asking the cluster."""
 
-from __future__ import annotations
-
 import gc
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Files of variables are read as systemd reads them, and doubtful lines are reported."""
 
-from __future__ import annotations
-
 import ctypes  # noqa: TID251 - only this test calls systemd's library
 import re
 from itertools import takewhile

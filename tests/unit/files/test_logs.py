@@ -1,7 +1,5 @@
 """Log files that another program rotates."""
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import closing

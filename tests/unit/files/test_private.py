@@ -1,7 +1,5 @@
 """A member's files are private, whatever the umask and their previous permissions."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

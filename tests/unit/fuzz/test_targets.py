@@ -1,7 +1,5 @@
 """A short run of each target with damaged inputs; ``make fuzz`` has long ones, and limits their CPU time."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Durations as Go reads and prints them."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.gocompat.durations import duration_text, parse_duration_s, parse_whole_seconds, parse_wire_duration_s

@@ -1,7 +1,5 @@
 """Forms are parsed like in Go: values, errors, and the time for large ones."""
 
-from __future__ import annotations
-
 from string import hexdigits
 from urllib.parse import quote_from_bytes
 

@@ -1,7 +1,5 @@
 """Parsing JSON as leniently as Go."""
 
-from __future__ import annotations
-
 import json
 import sys
 

@@ -1,7 +1,5 @@
 """JSON output like Go's."""
 
-from __future__ import annotations
-
 import json
 
 from hypothesis import given, settings

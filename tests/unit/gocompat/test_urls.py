@@ -1,7 +1,5 @@
 """Validation of members' URLs, with etcd's error messages."""
 
-from __future__ import annotations
-
 import re
 
 from twisted.trial.unittest import SynchronousTestCase

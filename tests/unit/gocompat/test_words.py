@@ -1,7 +1,5 @@
 """Tests for twistedkv.gocompat.words."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.gocompat.words import parse_int, split_words, unescape

@@ -1,7 +1,5 @@
 """The encodings of files for ``import``, and Unicode spaces in their indentation."""
 
-from __future__ import annotations
-
 import io
 from codecs import BOM_UTF8
 

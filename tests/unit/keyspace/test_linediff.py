@@ -1,7 +1,5 @@
 """The diff of two values."""
 
-from __future__ import annotations
-
 import unicodedata
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """What each kind of plan does, and what its undo does."""
 
-from __future__ import annotations
-
 import time
 import tracemalloc
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Plans with missing permissions, limits of the server, other clients, and lost responses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.support.clientside.plans import Content, PlanCase, apply_all, batches, omitted

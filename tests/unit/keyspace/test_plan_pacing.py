@@ -1,7 +1,5 @@
 """How a plan is divided, and that making one leaves time for a member's other clients."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase

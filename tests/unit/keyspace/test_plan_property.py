@@ -1,7 +1,5 @@
 """With another client writing, a plan changes only what it has shown, and its undo restores that or names the keys."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Coroutine
 from functools import partial

@@ -1,7 +1,5 @@
 """The files of ``export`` and ``import``."""
 
-from __future__ import annotations
-
 import codecs
 import io
 import json

@@ -1,7 +1,5 @@
 """Which names and values count as secrets."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.measurement.worstcases import near_secrets

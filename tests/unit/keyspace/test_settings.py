@@ -1,7 +1,5 @@
 """TOML, INI and properties for ``import``, and the formats that it refuses by name."""
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 import io

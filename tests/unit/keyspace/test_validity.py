@@ -1,7 +1,5 @@
 """The warning for a change that breaks JSON or YAML."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The hand-written encoders produce the same bytes as protobuf."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

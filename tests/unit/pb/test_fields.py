@@ -1,7 +1,5 @@
 """Hand-written encoders write every field that the ``.proto`` files declare."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 

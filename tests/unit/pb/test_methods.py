@@ -1,7 +1,5 @@
 """The declared methods match the services in the ``.proto`` files."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.pb import history_pb2, methods, rpc_pb2, v3election_pb2, v3lock_pb2

@@ -1,7 +1,5 @@
 """The copy of the Secret's CA on a pod's volume."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from tempfile import mkdtemp

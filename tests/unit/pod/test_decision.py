@@ -1,7 +1,5 @@
 """What a pod without data may do."""
 
-from __future__ import annotations
-
 from itertools import product
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Streams recorded from a real etcd, and random messages."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """HTTP/1.1 requests as bytes."""
 
-from __future__ import annotations
-
 
 def chunked(path: str, *chunks: bytes) -> bytes:
     """A request with a chunked body."""

@@ -1,7 +1,5 @@
 """HTTP/1.1 requests whose heads differ only in the key share one route, which does not change their responses."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.support.members.rest import RestCase

@@ -1,7 +1,5 @@
 """HTTP/1.1 connections: all forms of requests, streams, limits and refusals."""
 
-from __future__ import annotations
-
 import json
 
 from hypothesis import given, settings

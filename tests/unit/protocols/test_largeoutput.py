@@ -1,7 +1,5 @@
 """Large responses on a port with real protocols: what is written in one turn, and what stays in memory."""
 
-from __future__ import annotations
-
 import gc
 import sys
 import tracemalloc

@@ -1,7 +1,5 @@
 """The limits for all connections of a port together, with the real protocols on a simulated network."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from itertools import count

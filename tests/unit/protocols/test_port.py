@@ -1,7 +1,5 @@
 """The client port over a simulated network: protocols, batching, back-pressure, timeouts and graceful stop."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from math import inf

@@ -1,7 +1,5 @@
 """The timers that the connections of a port share for pings."""
 
-from __future__ import annotations
-
 from math import inf
 
 from tests.support.protocols.fakes import FakeGrpc, Recorder, Wire

@@ -1,7 +1,5 @@
 """The table of a server's methods, and the checks of their calls."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.protocols.calls import RecordedCall

@@ -1,7 +1,5 @@
 """Conversion of exceptions to gRPC status."""
 
-from __future__ import annotations
-
 from google.protobuf.message import DecodeError
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """What a client's open calls get when a port stops. Some clients give up if the connection is merely lost."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """The tables of moves of all connections."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Quotas in a cluster: which members allow the first one, how far writes overshoot, and what keeps the quotas."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.members.wires import WiredCase, learner

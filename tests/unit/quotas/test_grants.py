@@ -1,7 +1,5 @@
 """Grants of leases count for their user's limit from their proposal until their outcome."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember

@@ -1,7 +1,5 @@
 """The responses of the service Quotas at the JSON gateway."""
 
-from __future__ import annotations
-
 import json
 
 from google.protobuf.json_format import MessageToDict

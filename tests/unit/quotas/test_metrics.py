@@ -1,7 +1,5 @@
 """The metrics of quotas, as Prometheus reads them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from prometheus_client.parser import text_string_to_metric_families

@@ -1,7 +1,5 @@
 """The quotas of prefixes at one member."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Setting and listing quotas."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The limits of users at one member, by gRPC and by HTTP."""
 
-from __future__ import annotations
-
 from tests.support.logs import logged_warnings
 from tests.support.members.rest import STREAM, RestCase
 from tests.support.storage.steps import finished

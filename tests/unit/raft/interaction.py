@@ -5,8 +5,6 @@ each member has a slow disk, whose writes complete with ``process-append-thread`
 entries with ``process-apply-thread``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """Nodes in the initial states of tests, and a simple driver."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from random import Random

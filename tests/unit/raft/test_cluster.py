@@ -3,8 +3,6 @@
 The seed chooses each member's extensions of etcd's protocol, as in a cluster of different releases and etcd.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from random import Random
 

@@ -1,7 +1,5 @@
 """Membership changes: etcd's scenarios, and invariants for any sequence of changes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hypothesis import given

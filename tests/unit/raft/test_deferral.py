@@ -1,7 +1,5 @@
 """A busy leader holds back the messages that no client waits for, and makes up for them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

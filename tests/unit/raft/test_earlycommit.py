@@ -1,7 +1,5 @@
 """A leader's durable index as the commit index of a follower that completes the quorum; see DESIGN.md."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.raft.nodes import acknowledge, change, follower, leader, sent_in, settle, take

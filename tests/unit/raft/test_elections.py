@@ -1,7 +1,5 @@
 """Elections, leadership transfers and membership changes: who can lead, and which votes count (Raft §5.2, §6)."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.raft.nodes import (

@@ -1,7 +1,5 @@
 """Elections that begin before the timeout, because the leader refuses connections."""
 
-from __future__ import annotations
-
 from heapq import heappop, heappush
 from itertools import count
 from random import Random

@@ -1,7 +1,5 @@
 """Limits: unacknowledged appends per member, uncommitted entries, and the size of messages to the leader."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """A node with peers that send arbitrary messages and a driver that acts randomly: invariants that always hold."""
 
-from __future__ import annotations
-
 import contextlib  # trial gives a meaning to the name "suppress" in a test module
 from random import Random
 from typing import Any

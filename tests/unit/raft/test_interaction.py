@@ -3,8 +3,6 @@
 The table :data:`NOT_COMPARED` lists everything that is excluded from the comparison.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

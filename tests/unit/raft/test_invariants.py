@@ -1,7 +1,5 @@
 """A node with an inconsistent state gives its driver no batch."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.raft.nodes import acknowledge, kinds, leader, sent_in, settle

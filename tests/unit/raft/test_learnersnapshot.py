@@ -1,7 +1,5 @@
 """A voter without its state asks the learners for theirs."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """The log in memory: conflicting entries are replaced, committed ones never (Raft §5.3, §5.4)."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """A single node and its driver. Clusters are in test_interaction.py and test_cluster.py."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Majorities: etcd's scenarios, and invariants for any configuration (Raft §5.3, §6)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reads without log entries: with a quorum, and while the disk is busy (Raft thesis §6.4)."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.raft.nodes import acknowledge, candidate, change, follower, kinds, leader, sent_in, settle, take

@@ -1,7 +1,5 @@
 """The Raft rules of a member that waits for its state."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

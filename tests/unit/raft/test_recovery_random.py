@@ -1,7 +1,5 @@
 """Clusters in which all members but one lose their state at random times, while messages get lost."""
 
-from __future__ import annotations
-
 import contextlib
 from random import Random
 

@@ -1,7 +1,5 @@
 """Replication from a leader: probing, snapshots, commit indexes and durability (Raft §5.3, §7)."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.raft.nodes import acknowledge, change, describe_progress, follower, kinds, leader, sent_in, settle, take

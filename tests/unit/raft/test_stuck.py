@@ -1,7 +1,5 @@
 """Nodes that run, but cannot write or apply: who leads then, and how much they keep in memory."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.raft.nodes import acknowledge, follower, kinds, leader, sent_in, settle

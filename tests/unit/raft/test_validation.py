@@ -3,8 +3,6 @@
 Every such message is tried in every state where it makes no sense; test_fuzz.py continues with random ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any

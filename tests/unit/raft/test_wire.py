@@ -1,7 +1,5 @@
 """Encoding of Raft messages, compared with protobuf and with bytes recorded from etcd."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Commands with a time limit."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

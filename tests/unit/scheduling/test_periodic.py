@@ -1,7 +1,5 @@
 """Periodic tasks on a simulated clock."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from twisted.internet.defer import CancelledError, Deferred, gatherResults

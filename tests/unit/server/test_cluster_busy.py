@@ -1,7 +1,5 @@
 """A busy leader among members in memory: it holds messages back, but no client waits much longer for that."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.support.members.station import RecordedResult, Station

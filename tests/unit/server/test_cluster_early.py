@@ -1,7 +1,5 @@
 """What a follower has acknowledged is visible at a leader that does not know yet that it is committed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """A follower that is far behind needs no snapshot while it makes progress. Otherwise it holds no entries."""
 
-from __future__ import annotations
-
 from tests.support.members.wires import WiredCase
 from twistedkv.raft import state
 from twistedkv.server.persistence import followers, walcompaction

@@ -1,7 +1,5 @@
 """Clusters of several members on one simulated clock: requests while the leadership is transferred or lost."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError
 
 from tests.support.members.wires import DELAY_S, WiredCase, learner

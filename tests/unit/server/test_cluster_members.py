@@ -1,7 +1,5 @@
 """Clusters of several members on one simulated clock: writes, reads, membership changes and failing disks."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 
 from tests.support.members.station import Station

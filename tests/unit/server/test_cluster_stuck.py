@@ -1,7 +1,5 @@
 """Clusters whose members run, but cannot write or apply: who leads, what clients get, and what the members keep."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

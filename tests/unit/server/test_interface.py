@@ -1,7 +1,5 @@
 """The member's interface for services, background tasks and the process."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from google.protobuf.message import DecodeError

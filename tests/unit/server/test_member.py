@@ -1,7 +1,5 @@
 """A member on a simulated clock, with a real Raft node, and a real log in a temporary directory."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 
 from tests.support.members.membercase import ME, MemberCase

@@ -1,7 +1,5 @@
 """Requests to the other members' peer ports."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 
 from tests.support.logs import logged_warnings

@@ -1,7 +1,5 @@
 """Replicas among members in memory: they are not promoted, and the others do not depend on them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """Waiting for a proposal or an index."""
 
-from __future__ import annotations
-
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """The steps that write files."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A new state, and random log entries to apply to it."""
 
-from __future__ import annotations
-
 from tests.support.storage.requests import Requests
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import (

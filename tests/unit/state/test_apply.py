@@ -1,7 +1,5 @@
 """Applying log entries: every member gets the same state, also after a restart."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Leases and keys changed together by log entries, compared with a model and across restarts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """When leases expire, with a fake clock: none expires early."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

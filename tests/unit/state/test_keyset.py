@@ -1,7 +1,5 @@
 """Sets of key ranges, and which requests they cover."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

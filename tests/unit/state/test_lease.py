@@ -1,7 +1,5 @@
 """Leases: which ones exist, and which keys they have."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.errors import LeaseExistsError, LeaseNotFoundError, LeaseTTLTooLargeError

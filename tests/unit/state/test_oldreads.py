@@ -1,7 +1,5 @@
 """Transactions that write and also read an old revision."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember

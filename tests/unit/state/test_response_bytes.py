@@ -1,7 +1,5 @@
 """The size of a response, counted without executing its request."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.pb import rpc_pb2 as pb

@@ -4,8 +4,6 @@ Random requests against a model are in ``tests/unit/storage/mvcc/test_store.py``
 of etcd was observed on 3.5.1.
 """
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 import twistedkv.state.txn as txn_module

@@ -1,7 +1,5 @@
 """Compares a backend with the reference, :class:`~twistedkv.storage.memory.MemoryBackend`, on random histories."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hypothesis import HealthCheck, given

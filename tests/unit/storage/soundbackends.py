@@ -1,7 +1,5 @@
 """Variants of the memory backend: one that keeps its data, and some that lack optional methods."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twistedkv.storage.backend import BackendError

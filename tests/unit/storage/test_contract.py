@@ -1,7 +1,5 @@
 """Each part of the contract detects a defective backend, and says which promise it breaks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

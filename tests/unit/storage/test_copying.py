@@ -1,7 +1,5 @@
 """Copying a database to another one."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.storage.copying import CopyCases, filled

@@ -1,7 +1,5 @@
 """The reference backend passes the contract."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.storage.contract import CountsLines, without_sql

@@ -3,8 +3,6 @@
 :mod:`tests.system.process.test_plugins` runs the contract on that plugin.
 """
 
-from __future__ import annotations
-
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 

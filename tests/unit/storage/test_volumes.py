@@ -1,7 +1,5 @@
 """The volume that a quota needs."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

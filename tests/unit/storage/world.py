@@ -1,7 +1,5 @@
 """A store with a database, used as the server does, and the responses of a simple model to the same requests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.support.storage.kvmodel import Model

@@ -4,8 +4,6 @@
 ready for it: after a change or the start of a member, it refuses changes until its members have been connected for 5 s.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import Final, TypeVar

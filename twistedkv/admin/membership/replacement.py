@@ -5,8 +5,6 @@ promoted, and the old member is removed. An old member that does not respond is 
 its URL. An interrupted replacement continues when it is started again: :class:`ReplacementPlan` finds what is left.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Creates a user, and a role of the same name with the permissions of a team."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

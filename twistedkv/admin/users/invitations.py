@@ -1,7 +1,5 @@
 """Has the cluster issue invitations."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 

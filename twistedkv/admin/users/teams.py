@@ -1,7 +1,5 @@
 """The permissions that a team needs for its prefixes and services."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final

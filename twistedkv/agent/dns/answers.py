@@ -10,8 +10,6 @@ A domain of the form ``service.PARENT`` is also served as ``service.DATACENTER.P
 ``NODE.node.PARENT`` and ``NODE.node.DATACENTER.PARENT`` then have the address of a node.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ A CNAME alone is not enough: dnsmasq does not follow it, nor do glibc and HAProx
 program on this machine would do it, and only when a query needs them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Answers DNS queries, reads them from TCP, and keeps the answers until their service changes."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The DNS server as a Twisted service."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from twistedkv.agent.dns.responder import DNSResponder, TCPResponder

@@ -4,8 +4,6 @@ On a wildcard address, the kernel would choose the source by the route to the cl
 the destination of a datagram. So this port uses ``recvmsg`` and ``sendmsg``; see ip(7) and RFC 3542 §6.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 from contextlib import suppress

@@ -4,8 +4,6 @@ twisted.names is not used for this: it encodes each record again for each respon
 of a record, and compresses names wrongly beyond 16 KiB.
 """
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect
 from collections.abc import Sequence

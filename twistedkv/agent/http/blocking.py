@@ -1,7 +1,5 @@
 """Blocking queries, also known as long polls: clients that wait until a list changes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The services as JSON over HTTP: for programs, with a long poll, and for Prometheus' HTTP discovery."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial

@@ -1,7 +1,5 @@
 """Carries out the writes that have arrived on a connection, even if the client has closed it."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred

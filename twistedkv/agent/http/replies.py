@@ -4,8 +4,6 @@ A transport copies what it is given. So if a body of some megabytes were written
 of blocking queries would need gigabytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 

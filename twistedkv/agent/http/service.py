@@ -1,7 +1,5 @@
 """The HTTP server as a Twisted service."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.protocol import Factory

@@ -6,8 +6,6 @@ library.
 On macOS, a process that has lost its parent before the stop is found only if it is in the program's process group.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -5,8 +5,6 @@ With a terminal, it stays in tkv's group. A terminal has only one group in the f
 that with the other commands of a pipeline and with a calling script.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import os

@@ -1,7 +1,5 @@
 """Tells a supervisor that this process is ready, and learns when a program is. Source: sd_notify(3)."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import socket

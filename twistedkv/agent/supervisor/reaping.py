@@ -1,7 +1,5 @@
 """Collects the status of orphans, as process 1 has to. Otherwise they stay in the process table as zombies."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -4,8 +4,6 @@ An instance holds its group's lock from before it stops the old program until th
 fails, the instance goes back to its previous variables first. So a bad setting costs only one instance at a time.
 """
 
-from __future__ import annotations
-
 import random
 import signal
 from collections.abc import Awaitable, Callable, Sequence

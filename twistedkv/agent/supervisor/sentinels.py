@@ -11,8 +11,6 @@ Both are shells because a second Python would need many times the memory. Withou
 Under a terminal, it then takes SIGINT and SIGQUIT for keys that the program has received, too.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import signal

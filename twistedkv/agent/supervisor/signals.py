@@ -1,7 +1,5 @@
 """Receives the signals of a command that runs for long, and passes them on to its program."""
 
-from __future__ import annotations
-
 import math
 import signal
 import time

@@ -1,7 +1,5 @@
 """The controlling terminal of this process, which it can have even if its streams are redirected."""
 
-from __future__ import annotations
-
 import os
 import signal
 from contextlib import suppress

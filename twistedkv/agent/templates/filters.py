@@ -3,8 +3,6 @@
 Bytes that are not UTF-8 are lone surrogates in a string (PEP 383), and become the same bytes again in the file.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

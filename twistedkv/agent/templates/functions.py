@@ -1,7 +1,5 @@
 """The functions that a template can call."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from functools import lru_cache

@@ -4,8 +4,6 @@ Jinja2's ``trim_blocks`` drops the line end after every block tag and comment, a
 So such tags get Jinja2's own sign to keep it, ``+%}``, before the template is compiled. No line changes its number.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field

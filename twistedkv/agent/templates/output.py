@@ -7,8 +7,6 @@ If the directory is read-only, the hidden files and the file for ``--check`` are
 If this process can neither copy the rules nor write the file, the new file gives nobody else more access.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Gives a template its keys and services, and renders it again when they change."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, TypeVar

@@ -1,7 +1,5 @@
 """Runs a template in Jinja2's sandbox, and notices when its files are edited."""
 
-from __future__ import annotations
-
 import os
 import re
 import traceback

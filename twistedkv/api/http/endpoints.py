@@ -6,8 +6,6 @@ that a member that cannot write or apply is neither healthy nor ready. It is ali
 Source: etcd 3.7 ``server/etcdserver/api/etcdhttp/{health,metrics,version}.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Final
 

@@ -11,8 +11,6 @@ Sources: grpc-gateway v1.16 and v2.29 ``runtime/{context,errors,handler}.go``; e
 ``.gw.go`` files; reference: the responses of etcd 3.5.33 and 3.7.4.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Connects the health endpoints to the member."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from twisted.internet.defer import Deferred, fail, maybeDeferred

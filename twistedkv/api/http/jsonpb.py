@@ -14,8 +14,6 @@ Sources: golang/protobuf v1.5.2 ``jsonpb/decode.go`` and ``encode.go``; google.g
 ``encoding/protojson/decode.go``; reference: the responses of etcd 3.5.33 and 3.7.4.
 """
 
-from __future__ import annotations
-
 import binascii
 from collections.abc import Callable, Iterator
 from typing import Any, Final, TypeVar, cast

@@ -5,8 +5,6 @@ converted as a message of its own. A large field is converted recursively. Unles
 once.
 """
 
-from __future__ import annotations
-
 import binascii
 from collections.abc import Sequence
 from functools import lru_cache

@@ -7,8 +7,6 @@ Sources: etcd 3.5 ``server/embed/serve.go``, accessController; Go's ``net/http``
 ``net/url/url.go`` for their encoding; the responses of etcd 3.5.33.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Callable

@@ -6,8 +6,6 @@ others wait for the client to close its sending side, which a WebSocket client c
 Sources: RFC 6455; the responses of etcd 3.5.33, whose gateway uses grpc-websocket-proxy.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence

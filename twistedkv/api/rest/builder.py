@@ -1,7 +1,5 @@
 """Builds the HTTP API of a member, and connects each of its parts to the parts of the member that it needs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

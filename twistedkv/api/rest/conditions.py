@@ -4,8 +4,6 @@ Unlike in the RFC, ``If-Match`` also takes weak tags. Proxies that compress add 
 one state of the keys.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

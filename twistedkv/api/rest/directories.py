@@ -4,8 +4,6 @@ The entity tag of a directory stands for all keys below it, also those in its fo
 only on these keys, so it is the same on each member, and after a compaction.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Keys and values in JSON. Bytes that are not UTF-8 are in Base64, under a name that ends with ``_base64``."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from typing import TypeAlias
 

@@ -4,8 +4,6 @@ The coroutine awaits only the methods of its :class:`RestExchange`, which resume
 request and each call, a GET would take 23 instead of 17 µs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """GET, PUT and DELETE of a single key. Its entity tag is its ``mod_revision``."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 from urllib.parse import quote

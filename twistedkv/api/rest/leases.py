@@ -5,8 +5,6 @@ renews or revokes a lease that another client has made. A lease that its key has
 revoking it cannot delete a lock that somebody else has taken meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ is refused before it does anything, unless ``--cors`` names that origin. The def
 Source: the Fetch standard (CORS, ``Cross-Origin-Resource-Policy``) and Fetch Metadata (``Sec-Fetch-Site``).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final

@@ -1,7 +1,5 @@
 """Errors as problem details (RFC 9457). Each has a status, a ``code`` for programs, and a text that says what to do."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from enum import Enum

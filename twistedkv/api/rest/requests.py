@@ -5,8 +5,6 @@ other is a key. Some keys cannot be in a path, because clients and proxies clean
 and ``prefix`` can name them instead.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from functools import lru_cache

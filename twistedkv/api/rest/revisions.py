@@ -1,7 +1,5 @@
 """Finds the revision that a request asks for by ``rev`` or ``at``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

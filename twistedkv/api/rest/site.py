@@ -3,8 +3,6 @@
 All work that depends only on a request's head is done here, and only once for requests with equal heads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cache, partial

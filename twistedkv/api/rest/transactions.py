@@ -1,7 +1,5 @@
 """``POST /txn``: a transaction in JSON, with keys and values as plain text."""
 
-from __future__ import annotations
-
 import binascii
 import json
 from collections.abc import Mapping, Sequence

@@ -6,8 +6,6 @@ never written to the log.
 Source: etcd ``server/etcdserver/v3_server.go``.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Builds the gRPC services, and gives each of them the parts of the member that it needs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The Cluster service. Its response headers have no revision (etcd ``api/v3rpc/member.go``)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The Diagnosis service, which only twistedkv has: the tests that ``tkv doctor`` cannot make from outside."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path

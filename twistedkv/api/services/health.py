@@ -9,8 +9,6 @@ leader is lost.
 Sources: grpc/grpc ``doc/health-checking.md``; etcd ``server/etcdserver/api/v3rpc/grpc.go``, Server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

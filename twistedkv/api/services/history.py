@@ -3,8 +3,6 @@
 Each member answers from its own database and audit log, and members need not agree on the times.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial

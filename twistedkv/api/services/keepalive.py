@@ -14,8 +14,6 @@ renewal has no result yet shares that renewal.
 Source: etcd ``server/etcdserver/api/v3rpc/lease.go``, which renews the leases of a stream one after the other.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Source: etcd ``server/etcdserver/api/v3rpc/key.go`` and ``quota.go``, for the order of the checks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -3,8 +3,6 @@
 Source: etcd ``server/etcdserver/api/v3rpc/maintenance.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from dataclasses import dataclass
 from functools import partial

@@ -6,8 +6,6 @@ database. So neither a large range nor a slow client takes much memory.
 Source: etcd 3.7 ``server/etcdserver/v3_server.go`` (rangeStream, adjustChunkLimit) and ``api/v3rpc/key.go``.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import partial
 from typing import Final

@@ -9,8 +9,6 @@
   the database, or the database is corrupt.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

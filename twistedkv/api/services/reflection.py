@@ -4,8 +4,6 @@ Generic tools such as grpcurl need it to call methods without ``.proto`` files. 
 ``doc/server-reflection.md``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from typing import Any

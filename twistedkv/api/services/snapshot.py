@@ -3,8 +3,6 @@
 Source: etcd ``server/etcdserver/api/v3rpc/maintenance.go``, Snapshot.
 """
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 from typing import Final

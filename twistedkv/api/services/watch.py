@@ -4,8 +4,6 @@ Source: etcd ``server/etcdserver/api/v3rpc/watch.go``. etcd checks permissions o
 watch also ends when the user may no longer read its range.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

@@ -13,8 +13,6 @@ Different from etcd: only the client's own certificate can name a user, not the 
 Source: etcd ``server/etcdserver/api/v2http/client_auth.go``; Go ``net/http/request.go`` (BasicAuth).
 """
 
-from __future__ import annotations
-
 import binascii
 from collections.abc import Callable
 from typing import Final, NamedTuple, TypeVar

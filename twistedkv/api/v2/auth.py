@@ -9,8 +9,6 @@ If the client disconnects before the response, the change is still made.
 Source: etcd ``server/etcdserver/api/v2http/client_auth.go``, ``api/etcdhttp/base.go`` (WriteError).
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Callable
 from contextlib import suppress

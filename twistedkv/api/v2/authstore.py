@@ -8,8 +8,6 @@ Source: etcd ``server/etcdserver/api/v2auth/{auth,auth_requests}.go``. Different
 because there is no leader, the error says so, instead of reporting that the user does not exist.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from http import HTTPStatus

@@ -5,8 +5,6 @@ each parsed head with its handler, so a handler can keep what it has derived fro
 are not as simple as these, or need a permission, on to the handler ``fallback``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Types shared by the endpoints of the v2 API."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, NamedTuple
 

@@ -9,8 +9,6 @@ Sources: etcd 3.5 ``server/etcdserver/api/v2store/{event,node_extern,node}.go``,
 ``encoding/json/encode.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 from typing import Any, Final

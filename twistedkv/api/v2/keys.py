@@ -11,8 +11,6 @@ responses of etcd 3.5.33. Different from it: ``quorum`` reads do not add an entr
 applied after its client has lost the permission, the response has no value that others may have written meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial

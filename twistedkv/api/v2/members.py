@@ -8,8 +8,6 @@ it: URLs that cannot belong to a member, for example with a query, are refused w
 :func:`twistedkv.server.membership.reconfiguration.parse_peer_urls`).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

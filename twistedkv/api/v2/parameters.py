@@ -6,8 +6,6 @@ booleans and indexes; an empty ``ttl`` means no TTL.
 Source: etcd 3.5 ``server/etcdserver/api/v2http/client.go``, parseKeyRequest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 

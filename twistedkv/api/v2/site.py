@@ -4,8 +4,6 @@ Source: etcd 3.5 ``server/etcdserver/api/v2http/{client,client_auth}.go`` (handl
 ``api/etcdhttp/base.go`` (WriteError).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

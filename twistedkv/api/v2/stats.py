@@ -4,8 +4,6 @@ Source: etcd ``server/etcdserver/api/v2http/client.go`` (statsHandler), ``v2stat
 ``v2store/stats.go``; Go 1.16 ``encoding/json/encode.go`` (floatEncoder) for the format of numbers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from decimal import Decimal

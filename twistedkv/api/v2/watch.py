@@ -7,8 +7,6 @@ Differences from etcd 3.5: if the history has lost events that a stream still ha
 stays open without further events. And a watch whose client may no longer read the key ends instead of getting an event.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from twistedkv.api.v2.access import AccessGrant, V2AccessControl

@@ -1,7 +1,5 @@
 """Decides how a member without a WAL begins: in a new cluster, in a running one, or alone with its database."""
 
-from __future__ import annotations
-
 from twisted.logger import Logger
 
 from twistedkv.app.data.urls import RECORD_NAME, former_storage, recorded_storage, without_password

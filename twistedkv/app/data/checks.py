@@ -1,7 +1,5 @@
 """Checks that a database and a WAL belong together, and to this member. All of them raise ``BackendError``."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Mapping

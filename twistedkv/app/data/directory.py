@@ -1,7 +1,5 @@
 """A member's data directory, locked so that only one process uses it."""
 
-from __future__ import annotations
-
 import fcntl
 import fnmatch
 import os

@@ -6,8 +6,6 @@ The table has a row for each change, whose ``id`` is the revision. All keys that
 Source: kine 0.17, ``pkg/drivers``, ``pkg/logstructured`` and ``pkg/server``.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

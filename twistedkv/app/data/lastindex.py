@@ -3,8 +3,6 @@
 The database itself cannot show that, so the member records its applied index in the data directory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final

@@ -5,8 +5,6 @@ its last step, because no member starts with data but without a WAL. So the next
 its own data without a WAL, or its complete result.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 from collections.abc import Iterator, Mapping

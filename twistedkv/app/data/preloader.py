@@ -1,7 +1,5 @@
 """Loads the keys in a standby while another process serves the member, so that a takeover need not wait for that."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from twisted.internet.defer import CancelledError

@@ -1,7 +1,5 @@
 """The storage of a member: its database and its WAL, which is on disk or in the same database."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, suppress
 from functools import partial

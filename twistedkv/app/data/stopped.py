@@ -1,7 +1,5 @@
 """Locks and cleanup after an error, for the commands that work on a stopped member. Everything here blocks."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress

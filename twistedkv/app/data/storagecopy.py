@@ -4,8 +4,6 @@ A command that was killed can be repeated. The data is copied in one transaction
 last step. So the next attempt finds an empty target, or equal data without the WAL, or the complete result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Creates the storage backend for a URL, and records the URL in the data directory."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

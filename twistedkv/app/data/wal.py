@@ -4,8 +4,6 @@ A WAL on disk is moved into the database at the first start with that option. It
 deleted. As soon as there is a WAL in the database, the WAL on disk is never used again.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from twisted.logger import Logger

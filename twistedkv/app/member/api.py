@@ -1,7 +1,5 @@
 """The service that serves a member's APIs, its health, its metrics and its console on the client ports."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any

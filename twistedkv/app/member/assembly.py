@@ -3,8 +3,6 @@
 This module only connects the services. They are described in their own modules, and stop in reverse order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Lines that cannot be written, as on a full disk, wait like those behind a write that hangs, and are retried.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ The calls pass through HTTP/2 and gRPC in memory, so they need no port or certif
 ``api/services/coordination/innercalls.py`` is different: it lets one gRPC service call another one directly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any

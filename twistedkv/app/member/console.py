@@ -1,7 +1,5 @@
 """The console that a member serves: who may sign in, and how their calls reach the member."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

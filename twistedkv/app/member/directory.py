@@ -1,7 +1,5 @@
 """The first service of a member: imports etcd's data if the options say so, and locks the data directory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reports the ports that other machines can use without a certificate: in the log, and as a metric for ``doctor``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from prometheus_client.metrics_core import Metric

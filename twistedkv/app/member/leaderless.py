@@ -5,8 +5,6 @@ chooses the survivor to rebuild the cluster from. A new member opens only its me
 trying to connect until its cluster has formed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final

@@ -3,8 +3,6 @@
 An SQLite database checks its own files, and ``KeyChanger`` checks the file with the encryption keys.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The ports for clients and for monitoring, as the options describe them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from math import inf
 from typing import Any, Final

@@ -4,8 +4,6 @@ Only the metrics URLs are opened. Clients move on if a port is closed, but etcd'
 refused with a reason; see :class:`twistedkv.errors.NotServingError`.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from twisted.application.service import Service

@@ -1,7 +1,5 @@
 """The services with which a member takes part in its cluster: the peer port, Raft, and the transfer of leadership."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 

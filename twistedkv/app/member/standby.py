@@ -4,8 +4,6 @@ Only the database's session locks decide which process serves. The database serv
 ended, and when it has heard nothing from it for some seconds; see :mod:`twistedkv.storage.sql.log.session`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from enum import Enum

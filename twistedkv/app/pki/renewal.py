@@ -1,7 +1,5 @@
 """The service that creates a member's own certificates, and is the only one that renews them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar

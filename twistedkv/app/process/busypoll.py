@@ -11,8 +11,6 @@ A sequential client gets between a few percent and 50% more reads from one membe
 takes to wake a process. In exchange, a member can use a whole core at a few thousand requests per second.
 """
 
-from __future__ import annotations
-
 import os
 import select
 from collections.abc import Callable

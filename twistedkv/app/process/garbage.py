@@ -6,8 +6,6 @@ are in a cycle. Connections and calls therefore break their cycles when they end
 scanned once more, at most once an hour, if the memory in use has doubled.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable, Iterator

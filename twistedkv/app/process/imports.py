@@ -1,7 +1,5 @@
 """Chooses the modules that a member's process imports at its start; see :mod:`twistedkv.lateimports`."""
 
-from __future__ import annotations
-
 from twisted.logger import Logger
 
 from twistedkv.config.options import Config

@@ -4,8 +4,6 @@ The context only gives a prefix to the lines of Twisted's legacy log, which a me
 eight calls for each event, and a write in a cluster causes two or three events on every member.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.logger import Logger

@@ -4,8 +4,6 @@ Once another program has moved or truncated any log of the process, the signal o
 logrotate may send it once for each file, and at any time, so no later signal can be told from a request to rotate.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

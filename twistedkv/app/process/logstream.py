@@ -4,8 +4,6 @@ A pipe takes 64 KiB. After that an ordinary write would block, and the whole mem
 non-blocking, because other processes share that setting.
 """
 
-from __future__ import annotations
-
 import os
 import select
 from collections import deque

@@ -1,7 +1,5 @@
 """Keeps threads and the heap from holding memory that they do not use, because a memory limit counts it."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import suppress
 from typing import Final

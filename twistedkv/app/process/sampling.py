@@ -10,8 +10,6 @@ frames that are being read; on Python 3.11 that ends the process with SIGSEGV. S
 4. Between two instructions, the main thread sees the flag and calls our handler, which reads its own stack.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from _thread import interrupt_main

@@ -4,8 +4,6 @@ Sets up log, signals, exit status, clock, threads and garbage collection for the
 member. To run a member inside another application, use :class:`~twistedkv.app.service.MemberService` instead.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 import sys

@@ -5,8 +5,6 @@ sees "an error has occurred". Here the process that the caller started waits unt
 then prints the daemon's message and exits with its status.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import signal

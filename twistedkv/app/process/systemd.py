@@ -6,8 +6,6 @@ Systemd gets the reports if its unit has ``Type=notify`` or ``WatchdogSec=``. Th
 Source: sd_notify(3), sd_watchdog_enabled(3), sd-daemon(3), systemd.exec(5) and systemd's "Native Journal Protocol".
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -7,8 +7,6 @@ exact, and would wake an idle member a hundred times a second.
 The reactor's thread samples its own stack when a turn is getting long, so other code need not report what it does.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from math import inf

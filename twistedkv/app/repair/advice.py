@@ -1,7 +1,5 @@
 """Finds out who else may have the data of a member under repair, and advises the operator if nobody has."""
 
-from __future__ import annotations
-
 import shlex
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Gets the state from the other members, for a member that has lost its database and whose log is too short."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 

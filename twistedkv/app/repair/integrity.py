@@ -1,7 +1,5 @@
 """Reads a whole database, to find out whether the member can run with it. Changes none of its data."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import dataclass

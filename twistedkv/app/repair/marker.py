@@ -4,8 +4,6 @@ An ordinary start reads only a part of the database, so without the marker a res
 the same corruption again. The marker says nothing about the outcome, and a repair works without it if the disk is full.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -9,8 +9,6 @@
 As soon as an integrity check finds the database intact, the member runs with it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, replace

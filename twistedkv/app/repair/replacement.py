@@ -5,8 +5,6 @@ again first. A file is set aside under another name, and put back if the new one
 between leaves an empty database and the file that was set aside; the next start checks both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass

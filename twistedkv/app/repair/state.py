@@ -1,7 +1,5 @@
 """Tracks the repair of a member's database, from one start of its services to the next."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from enum import Enum

@@ -1,7 +1,5 @@
 """Writes the database, the WAL and the certificates of a restored member. Everything here blocks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Restores backups to a point in time, or a single snapshot, and verifies a backup by such a restore."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import dataclass, field, replace

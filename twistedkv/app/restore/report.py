@@ -1,7 +1,5 @@
 """The messages that tell the operator what a restore has brought back, and what will not work."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from datetime import UTC, datetime

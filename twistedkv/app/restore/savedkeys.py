@@ -4,8 +4,6 @@ The state is replayed as for a restore. If the saved changes do not reach it, it
 snapshot, which goes back to that snapshot's compaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass

@@ -24,8 +24,6 @@ The old members' server and peer keys are revoked if the CA's key is known. The 
 restored from a single file without ``--ca``, as with etcdutl: the operator may still copy the old certificates.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

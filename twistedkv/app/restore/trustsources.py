@@ -1,7 +1,5 @@
 """Reads the copies of the CA and the revocations that a restore has to consider. Everything here blocks."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime

@@ -7,8 +7,6 @@ The process reads the keys from their file or command, as a real restore would. 
 that were removed there.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """``certs``: creates, shows and renews certificate files. ``clustercerts.py`` has the commands for a cluster."""
 
-from __future__ import annotations
-
 import re
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """The online part of ``certs``: lists, revokes and renews the certificates of a cluster, and rotates its CA."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """``endpoint``: the health, status and hash of each server."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """``member invite`` and ``user invite``."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import sysconfig

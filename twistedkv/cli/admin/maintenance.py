@@ -1,7 +1,5 @@
 """``alarm``, ``defrag``, ``move-leader`` and ``downgrade``."""
 
-from __future__ import annotations
-
 from math import inf
 from typing import TYPE_CHECKING
 

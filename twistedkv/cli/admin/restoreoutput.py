@@ -1,7 +1,5 @@
 """Runs ``snapshot restore`` and ``snapshot verify`` and prints their results. ``snapshot.py`` has their options."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from dataclasses import replace

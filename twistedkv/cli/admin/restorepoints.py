@@ -1,7 +1,5 @@
 """Lists the points in time that can be restored (``snapshot list``), and asks the user to choose among them."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The servers that a command uses, and which of them do not answer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 

@@ -1,7 +1,5 @@
 """``setup``: the options and the output of :mod:`twistedkv.setup`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@
 Sources: etcd ``etcdctl/ctlv3/command/snapshot_command.go``, ``etcdutl/etcdutl/{snapshot,hashkv}_command.go``.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Finds and opens the snapshots and keys that a command's arguments name, and reports their errors."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """``storage``: commands for the database of a member."""
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """``auth``, ``user`` and ``role``: authentication, and who may access which keys."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final

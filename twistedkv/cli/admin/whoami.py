@@ -1,7 +1,5 @@
 """``whoami``: shows the user that the cluster sees for this connection."""
 
-from __future__ import annotations
-
 import base64
 import json
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Sources: etcd ``client/pkg/srv/srv.go`` (GetClient), ``etcdctl/ctlv3/command/global.go`` (endpointsFromFlagValue).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import click

@@ -1,7 +1,5 @@
 """``login`` with the token of an invitation."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

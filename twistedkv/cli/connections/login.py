@@ -1,7 +1,5 @@
 """``login`` saves a connection; ``profile`` manages the saved connections."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from dataclasses import replace

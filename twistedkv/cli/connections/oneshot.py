@@ -3,8 +3,6 @@
 Everything else should use :class:`~twistedkv.client.transport.channel.Channel`, which fails over to other servers.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 import time

@@ -5,8 +5,6 @@ a test can put different clusters at the same address over time. The cluster ID 
 run alone with the default peer URL have the same ID.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path

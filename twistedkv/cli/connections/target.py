@@ -1,7 +1,5 @@
 """Extends :mod:`twistedkv.client.config` for commands, with prompts, exit statuses, and saving profiles."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

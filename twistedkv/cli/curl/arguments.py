@@ -6,8 +6,6 @@ help of the installed curl, and a later curl with new options needs no change he
 Source: curl(1), "OPTIONS".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

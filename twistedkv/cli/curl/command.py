@@ -3,8 +3,6 @@
 Each option that this module adds exists in curl 7.68.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Prepares curl's connection as a channel would: chooses a server, renews the certificate, and logs in."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 

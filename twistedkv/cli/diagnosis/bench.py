@@ -1,7 +1,5 @@
 """``bench`` and ``check``: measure a cluster under load."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """``doctor``: checks a cluster for problems."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

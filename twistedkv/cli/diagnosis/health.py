@@ -4,8 +4,6 @@ A login with a password goes through the log, so it fails at a member that is st
 looks as if it were down. ``/health`` needs no user.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ One process cannot saturate a cluster, so several share the load. Each runs this
 share from standard input, and writes measurements to standard output.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -1,7 +1,5 @@
 """``top``: the most frequently changed keys, and the busiest users."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter, deque
 from collections.abc import Iterable

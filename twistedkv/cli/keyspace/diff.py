@@ -1,7 +1,5 @@
 """``diff``: compares the keys and values of two prefixes, revisions or clusters."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext

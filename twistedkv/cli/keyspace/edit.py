@@ -1,7 +1,5 @@
 """``edit``: opens a value in the user's editor, and detects concurrent changes."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

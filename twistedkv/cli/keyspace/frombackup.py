@@ -1,7 +1,5 @@
 """Reads the keys for ``revert --from-backup``, and explains why that has failed. This module is slow to import."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """``history``: the revisions of a key."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections import deque

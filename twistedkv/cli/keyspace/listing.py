@@ -1,7 +1,5 @@
 """``ls`` and ``tree``: the key space by levels."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """``make-mirror``: copies keys, and all later changes, to another cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The lines that show a plan: its changes, its warnings, and the keys that it leaves out."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """``revert``: restores the values that keys had at a time or revision."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from functools import partial

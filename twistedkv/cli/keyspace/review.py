@@ -1,7 +1,5 @@
 """The review step of commands that change many keys: show a plan, ask, apply exactly that plan, and report."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """Times and revisions on the command line, and errors for those that have been compacted."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Final
 

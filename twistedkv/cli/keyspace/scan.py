@@ -1,7 +1,5 @@
 """Reads any number of keys for a command."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Sequence
 
 from twistedkv.cli.keyspace.revisions import compaction_error

@@ -1,7 +1,5 @@
 """``export`` and ``import``: copy keys to a file and back."""
 
-from __future__ import annotations
-
 import io
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """``lock`` and ``elect``, which are compatible with etcdctl's commands."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Sequence

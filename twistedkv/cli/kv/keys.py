@@ -1,7 +1,5 @@
 """``put``, ``get``, ``del`` and ``compaction``."""
 
-from __future__ import annotations
-
 import signal
 import sys
 import time

@@ -1,7 +1,5 @@
 """``lease``: leases, which delete their keys when they expire."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 import click

@@ -1,7 +1,5 @@
 """The lines that ``txn`` and ``watch -i`` read from standard input."""
 
-from __future__ import annotations
-
 import io
 import re
 import string

@@ -1,7 +1,5 @@
 """Warnings about a prefix that lacks its final slash. They go to standard error, so the output stays etcdctl's."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

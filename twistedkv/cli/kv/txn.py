@@ -1,7 +1,5 @@
 """``txn``: reads a transaction from standard input."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable, Iterable

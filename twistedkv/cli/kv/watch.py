@@ -1,7 +1,5 @@
 """``watch``: prints changes as they happen, or runs a program for each."""
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence

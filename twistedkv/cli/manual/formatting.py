@@ -1,7 +1,5 @@
 """Markdown for a terminal. This is a module of its own, because importing Rich takes as long as a short command."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

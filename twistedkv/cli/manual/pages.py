@@ -1,7 +1,5 @@
 """Finds and prints the pages and sections of the manual, for ``tkv help PAGE [WORD]...``."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 import shutil

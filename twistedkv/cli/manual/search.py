@@ -1,7 +1,5 @@
 """Finds the sections of the manual that explain an error message, or that contain some other text."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -5,8 +5,6 @@ Only ``add`` checks the name itself, because its request has none, and the quoru
 lose. Standard output is that of etcdctl; all else goes to standard error.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 The startup settings of etcdctl name no certificates, so they alone cannot start a member on an empty machine.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace

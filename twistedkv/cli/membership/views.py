@@ -1,7 +1,5 @@
 """The output of ``member``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

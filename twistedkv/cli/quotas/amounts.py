@@ -1,7 +1,5 @@
 """Limits as people type them: ``100MB``, ``1.5GiB``, ``10k``, ``10,000``, ``500/s`` and ``none``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """``quota``: the limits of prefixes and users."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Prints quota usage and limits as tables and as JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 

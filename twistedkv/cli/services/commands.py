@@ -1,7 +1,5 @@
 """``service``: the group of the commands for services."""
 
-from __future__ import annotations
-
 import click
 
 from twistedkv.cli.command import Group

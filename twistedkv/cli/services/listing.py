@@ -1,7 +1,5 @@
 """``service list``: shows service instances and their health."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Prints the log of the commands for services."""
 
-from __future__ import annotations
-
 from twisted.logger import LogEvent, LogLevel, formatEvent, globalLogBeginner
 
 from twistedkv.agent.messages import say

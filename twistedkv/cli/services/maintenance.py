@@ -1,7 +1,5 @@
 """``service disable``, ``enable`` and ``forget``: take instances out and put them back, and remove dead nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NoReturn
 

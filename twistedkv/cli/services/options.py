@@ -1,7 +1,5 @@
 """The options and arguments that the commands with a program share."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

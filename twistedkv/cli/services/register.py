@@ -1,7 +1,5 @@
 """``service register``: keeps instances registered, and supervises their program."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """``render``: writes a file from keys and services, and keeps it current."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

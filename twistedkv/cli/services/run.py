@@ -1,7 +1,5 @@
 """``run``: starts a program with keys as its environment variables."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """``service serve``: answers questions about services by DNS and HTTP."""
 
-from __future__ import annotations
-
 import os
 import re
 from codecs import BOM_UTF8

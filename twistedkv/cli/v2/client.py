@@ -1,7 +1,5 @@
 """Reads and changes keys of the v2 API, which has HTTP and JSON instead of gRPC."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

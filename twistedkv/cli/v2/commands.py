@@ -1,7 +1,5 @@
 """``v2``: copies keys of the v2 API to the v3 API and back, and deletes them."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextlib import aclosing

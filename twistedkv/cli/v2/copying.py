@@ -1,7 +1,5 @@
 """Copies keys from the v2 API to the v3 API, and back."""
 
-from __future__ import annotations
-
 import math
 import re
 import time

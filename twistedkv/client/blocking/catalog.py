@@ -1,7 +1,5 @@
 """The catalog of services for programs without an event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 from typing import TypeVar

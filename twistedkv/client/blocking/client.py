@@ -1,7 +1,5 @@
 """The client for programs without an event loop."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """The ``with`` statement of all blocking objects, which releases them even if a signal handler raises an exception."""
 
-from __future__ import annotations
-
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Typed settings for programs without an event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Generic, TypeVar, cast
 

@@ -4,8 +4,6 @@ Each wrapper delegates to the class of the same name without "Blocking", which l
 fork, the object stays with the parent process; only a :class:`BlockingMirror` starts again in the child.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import threading

@@ -1,7 +1,5 @@
 """The base class of tasks that keep a copy of the keys with a prefix."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from contextlib import suppress
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Identifies the thread, greenlet, asyncio task or Twisted coroutine that makes a call."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

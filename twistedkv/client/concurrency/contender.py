@@ -4,8 +4,6 @@ The client with the oldest key is first: it holds the lock, or leads. Programs t
 the same queue. Source: etcd ``client/v3/concurrency/{key,mutex,election}.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import suppress
 from dataclasses import replace

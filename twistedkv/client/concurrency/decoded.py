@@ -1,7 +1,5 @@
 """Mirrors whose values are text or JSON, and whose keys are strings without the prefix."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from typing import Generic, Protocol, Self, TypeVar
 

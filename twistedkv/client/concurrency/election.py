@@ -1,7 +1,5 @@
 """Elections that etcd's own clients understand, such as ``etcdctl elect``."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 

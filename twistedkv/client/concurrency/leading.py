@@ -1,7 +1,5 @@
 """Leader election for long-running programs, which campaign again after each loss of leadership."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar
 

@@ -1,7 +1,5 @@
 """Leases that are kept alive. Source: etcd ``client/v3/lease.go``."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from math import inf

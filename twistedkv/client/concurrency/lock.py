@@ -1,7 +1,5 @@
 """Locks that etcd's own clients understand: ``etcdctl lock`` and a :class:`Lock` of one name exclude each other."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field

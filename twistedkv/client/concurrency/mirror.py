@@ -1,7 +1,5 @@
 """A copy of all keys with a prefix, which follows every change."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView

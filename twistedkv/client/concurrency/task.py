@@ -1,7 +1,5 @@
 """Background work of a client that goes on through outages of the cluster, until the program ends it."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Final, Self

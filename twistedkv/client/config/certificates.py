@@ -4,8 +4,6 @@ On Linux, /proc shows the members of the same user, or all members to root. On m
 records the paths of its certificates in its user's home directory, in a file that it keeps locked while it runs.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

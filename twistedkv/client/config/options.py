@@ -1,7 +1,5 @@
 """The user's connection options. ``tkv --help`` imports this module, so it imports next to nothing."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass, field, fields
 from typing import Final, Literal

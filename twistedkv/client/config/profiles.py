@@ -1,7 +1,5 @@
 """The connections that ``tkv login`` has saved."""
 
-from __future__ import annotations
-
 import json
 import os
 import stat

@@ -1,7 +1,5 @@
 """Sends the clients that have no URLs to a test server, also those that exist already."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

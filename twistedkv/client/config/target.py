@@ -1,7 +1,5 @@
 """Determines the servers and credentials: from options and variables, a saved profile, or a member on this machine."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, field

@@ -1,7 +1,5 @@
 """The catalog: an in-memory copy of the instances of services, which a watch keeps current."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """A catalog's copy of the service keys, including those that it keeps although an outage has deleted them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

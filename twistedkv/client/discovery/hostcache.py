@@ -1,7 +1,5 @@
 """Cached lookups of host names, for health checks and for the agent's DNS server."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ The value is the JSON of etcd's gRPC name resolver (``client/v3/naming/endpoints
 not in its ``Metadata``, because gRPC for Go compares that with ``==``, which panics for a JSON object.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Mapping

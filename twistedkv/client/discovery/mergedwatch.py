@@ -1,7 +1,5 @@
 """Several watches whose events are passed on in the order of their revisions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, Self
 

@@ -5,8 +5,6 @@ the user of an agent may lack the permission for them. Both hold a :class:`Healt
 service: ``alive`` has the lease of the node's instances, and ``retained`` has that of their retained reports.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace

@@ -5,8 +5,6 @@ alone does not reveal an outage: a connection whose packets were dropped for a w
 any error.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import inf
 from typing import Final

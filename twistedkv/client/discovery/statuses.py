@@ -17,8 +17,6 @@ The instances of an agent have more keys:
   report, which then takes precedence, and it has no ``Checks``, which could end the grace period after an outage.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Calls functions in daemon threads. A call that hangs in the reactor's pool would keep the program from ending."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Watches of the public client, which yield one change at a time."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass

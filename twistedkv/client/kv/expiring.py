@@ -5,8 +5,6 @@ which lease that was. So writers in any number of processes need no other coordi
 of a later write (``tests/unit/client/kv/test_expiring.py``). The HTTP API uses the same IDs, and also renews leases.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Grants and revokes leases so that neither a cancelled caller nor an outage leaves one behind."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

@@ -1,7 +1,5 @@
 """All revisions of a key that have not been compacted."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reads a range of any size in parts."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import Final

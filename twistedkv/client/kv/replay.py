@@ -1,7 +1,5 @@
 """Reads past events. etcd has no call for that, so a watch begins in the past and is ended at a revision."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Snapshots of a server's data, in the format of etcd's database file."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import AsyncIterator
 from typing import Final

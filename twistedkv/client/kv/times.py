@@ -1,7 +1,5 @@
 """Maps revisions to times, and times to revisions. Servers of etcd do not record that."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Final

@@ -1,7 +1,5 @@
 """Conditions and operations for :meth:`Client.txn <twistedkv.client.client.Client.txn>`."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from math import inf

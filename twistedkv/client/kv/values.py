@@ -1,7 +1,5 @@
 """Helpers for values: text and JSON, compare-and-swap updates, and the ``repr`` and ``==`` of a ``KeyValue``."""
 
-from __future__ import annotations
-
 import json
 import warnings
 from collections.abc import Callable

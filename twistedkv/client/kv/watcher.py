@@ -3,8 +3,6 @@
 Source: etcd ``client/v3/watch.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from math import inf
 from typing import Any, Final, TypeVar

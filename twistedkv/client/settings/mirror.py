@@ -1,7 +1,5 @@
 """A mirror that keeps the last valid settings object."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, Self, TypeVar, cast

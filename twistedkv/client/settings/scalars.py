@@ -1,7 +1,5 @@
 """Converts the text of a single setting to its type."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable
 from contextlib import suppress

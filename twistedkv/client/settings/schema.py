@@ -1,7 +1,5 @@
 """Builds the function that turns a tree of keys into an instance of a dataclass or of a pydantic model."""
 
-from __future__ import annotations
-
 import inspect
 from collections import ChainMap, abc
 from collections.abc import Callable, Iterable, Iterator

@@ -5,8 +5,6 @@ names, keys replace what a JSON value has in their place, numbered keys are a li
 order. These are the rules of release 1.1, so that its settings still load.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterator, Mapping

@@ -4,8 +4,6 @@ The endpoints that the user has given are always kept. The command line uses :cl
 this module imports Twisted late.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress

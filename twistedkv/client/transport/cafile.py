@@ -5,8 +5,6 @@ if it has signed the client's certificate, or if the cluster has sent it before.
 its new certificate before the old CA is dropped, so a file beside the certificate keeps the IDs of the CAs' keys.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from collections.abc import Collection, Sequence

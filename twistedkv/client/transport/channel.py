@@ -1,7 +1,5 @@
 """Calls to a cluster: connects to its servers when needed, and uses another one when a server fails."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from functools import partial

@@ -3,8 +3,6 @@
 Twisted's reactors use the system clock. If that is set back, a lease would not be renewed, and still count as alive.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 :func:`connect` returns a :class:`GrpcClient`, with or without TLS.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from math import ceil

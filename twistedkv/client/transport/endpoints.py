@@ -1,7 +1,5 @@
 """Addresses of servers, and errors for failed connections."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

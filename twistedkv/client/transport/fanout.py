@@ -1,7 +1,5 @@
 """Makes the same call to several servers, instead of to any one of them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, TypeVar
 

@@ -1,7 +1,5 @@
 """HTTP/1.1 requests to a server of a cluster, by Twisted's ``Agent``: for metrics, and the JSON and v2 APIs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from datetime import timedelta
 from typing import Any, Final, NamedTuple

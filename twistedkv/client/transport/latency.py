@@ -9,8 +9,6 @@ After a move, a lease follows at its next renewal, and a watch when the old serv
 For a few seconds, serializable ranges are made linearizable, so that they do not go back in time.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress

@@ -5,8 +5,6 @@ leave the outcome of a write in doubt. Attempts to connect outlast the call that
 from them however short the timeout is.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Coroutine, Sequence
 from copy import copy

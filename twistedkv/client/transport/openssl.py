@@ -1,7 +1,5 @@
 """TLS by pyOpenSSL: for HTTP/1.1 requests, and for gRPC in programs that pass Twisted's TLS options."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from functools import partial

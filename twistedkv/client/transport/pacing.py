@@ -4,8 +4,6 @@ A server only says how long the user needs to earn one more request. If all refu
 but one would be refused again. So they wait in a queue, and leave it one by one.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from math import inf
 from random import Random

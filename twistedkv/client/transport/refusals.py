@@ -3,8 +3,6 @@
 The command line uses this module without Twisted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 from typing import TYPE_CHECKING, AnyStr, Final

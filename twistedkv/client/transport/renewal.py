@@ -5,8 +5,6 @@ file beside the certificate records the last check, so that short programs do no
 checks that time without Twisted, so this module imports Twisted late.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from base64 import b64decode

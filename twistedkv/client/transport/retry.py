@@ -4,8 +4,6 @@ A write can be repeated only if the server certainly did not carry it out. "serv
 end calls that were proposed already, and "no leader" also ends a promotion whose answer was lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final

@@ -1,7 +1,5 @@
 """Streaming calls of a :class:`~twistedkv.client.transport.channel.Channel`."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final, Generic

@@ -1,7 +1,5 @@
 """Streams the changes of keys to the console's page as they happen."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Shows the members of the cluster, and changes them."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping
 from dataclasses import replace
 from typing import Any, Final

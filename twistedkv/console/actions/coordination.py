@@ -7,8 +7,6 @@ The oldest key below ``NAME/`` is first, and the others wait in order. See
 A lock of Consul's API is a queue of one key, ``consul/key-locks/KEY``, which is also the name of the queue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, TypeVar

@@ -1,7 +1,5 @@
 """Exports keys as a file."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from typing import Any

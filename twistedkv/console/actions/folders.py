@@ -1,7 +1,5 @@
 """All keys with a prefix as a table, alone or beside another prefix or an earlier revision."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The revisions of a key."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from typing import Any

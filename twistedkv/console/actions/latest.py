@@ -5,8 +5,6 @@ and why it has stopped there; see :meth:`HistorySearch.answer`. An action return
 better and better ones, and looks at the revisions ``before`` the parameter of that name.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Reads the key space level by level, without reading what is below a level."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
 from typing import Any, Final
 

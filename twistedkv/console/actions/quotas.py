@@ -1,7 +1,5 @@
 """Reports the quota usage and limits of prefixes and users to the console's page."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -5,8 +5,6 @@ the parameters that the page has sent, and use what :mod:`orjson` can write; key
 JSON API.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 No server can search, so everything is read: in small requests with pauses, and only while the page waits for it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import aclosing

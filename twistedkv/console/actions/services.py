@@ -1,7 +1,5 @@
 """The console's actions for service instances: their health, their maintenance, and their recent changes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field

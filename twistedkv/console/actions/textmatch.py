@@ -1,7 +1,5 @@
 """Finds words in names and values, in upper or lower case of any alphabet."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

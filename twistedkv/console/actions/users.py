@@ -1,7 +1,5 @@
 """Users and roles, and what a user may do with a key."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -3,8 +3,6 @@
 That API does not know the users of the cluster. So if the session has a user, it must have the root role.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import quote, urlencode

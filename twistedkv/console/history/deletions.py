@@ -5,8 +5,6 @@ last values before the first of them. So the revision before a deletion always h
 Keys with a lease are left out, because they were meant to vanish.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ A watch only goes forwards, so the history is read in windows that grow. Countin
 cheaper, but misses a folder that was created and deleted between two counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Background jobs that apply one plan each, and track their progress."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import aclosing
 from dataclasses import dataclass

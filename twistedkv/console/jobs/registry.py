@@ -1,7 +1,5 @@
 """The plans that a session has previewed, and the jobs that it has started."""
 
-from __future__ import annotations
-
 import secrets
 from dataclasses import dataclass, field
 from functools import partial

@@ -4,8 +4,6 @@ Plans and receipts have separate budgets, so that previews never evict a receipt
 written to a temporary file, where their values would not be encrypted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, TypeVar

@@ -6,8 +6,6 @@ log, and each refusal a line of the audit log. They never put, because a put cou
 branch, and could raise the NOSPACE alarm (etcd ``storage/quota.go``, costTxn).
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from contextlib import aclosing
 from itertools import pairwise

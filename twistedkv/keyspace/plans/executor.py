@@ -4,8 +4,6 @@ Each transaction requires that its keys are unchanged since the preview, so it c
 response. Transactions are sent one at a time, so a plan that stops has changed exactly its first keys.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence

@@ -3,8 +3,6 @@
 Go's client refuses a lock whose key lacks its flags, and every revision of OpenTofu's state has such a key beside it.
 """
 
-from __future__ import annotations
-
 from contextlib import aclosing, suppress
 
 from twistedkv.client.kv.rangereader import RangeReader

@@ -1,7 +1,5 @@
 """The plan for each kind of change. These functions change nothing."""
 
-from __future__ import annotations
-
 import marshal
 from bisect import bisect_left
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterable, Mapping, Sequence

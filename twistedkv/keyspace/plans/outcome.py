@@ -1,7 +1,5 @@
 """Finds out what became of a transaction of a plan, by reading its keys."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from twistedkv.client.transport.channel import Channel

@@ -1,7 +1,5 @@
 """Plans: the changes that an operation on many keys will make, and the keys that it leaves out."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field

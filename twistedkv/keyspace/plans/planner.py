@@ -5,8 +5,6 @@ expire does not become permanent. The user can override either. Even then an exi
 gets the lease of another key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final

@@ -1,7 +1,5 @@
 """Keeps the requests of a plan in little memory."""
 
-from __future__ import annotations
-
 import weakref
 from array import array
 from bisect import bisect_right

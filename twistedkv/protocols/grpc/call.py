@@ -1,7 +1,5 @@
 """One call on the server side of a gRPC connection: reads its messages, and turns its replies into frames."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from math import inf

@@ -5,8 +5,6 @@ one message, and trailers, all in one read) is processed in one step. Deadlines 
 here. The owner is responsible for reconnecting, load balancing and retries.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import lru_cache

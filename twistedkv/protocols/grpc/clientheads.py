@@ -1,7 +1,5 @@
 """The headers of gRPC requests and responses, as a client writes and reads them."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

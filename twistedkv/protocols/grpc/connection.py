@@ -11,8 +11,6 @@ HAProxy forwards frames in their order, so a stream without credit blocks all ot
 not use its credit gets the full window back. Then only the limits of the port apply.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from math import inf

@@ -4,8 +4,6 @@ A message is preceded by 1 byte for the compressed flag and 4 bytes for its leng
 ``doc/PROTOCOL-HTTP2.md``. Error codes and texts are grpc-go's (``rpc_util.go``, ``internal/transport/http_util.go``).
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ Checks follow RFC 9113 §8.2 and §8.3 for HTTP. For gRPC, checks and error text
 (``internal/transport/http2_server.go``, ``server.go`` handleStream).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Plain HTTP requests on an HTTP/2 connection, next to gRPC. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Final

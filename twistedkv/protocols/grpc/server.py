@@ -6,8 +6,6 @@ one loop, and creates no object except a :class:`GrpcCall`. If the flow control 
 in one step. All other frames are handled one by one in :class:`~twistedkv.protocols.http2.server.ServerConnection`.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

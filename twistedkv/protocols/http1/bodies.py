@@ -5,8 +5,6 @@ takes one search and one slice. Ambiguous input is refused (RFC 9112 §6.3, §7.
 :mod:`twistedkv.protocols.http1.heads`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, Protocol

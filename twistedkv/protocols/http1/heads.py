@@ -4,8 +4,6 @@ Ambiguous heads are refused, because they allow request smuggling through proxie
 before a colon, several lengths, or a length with a transfer encoding (RFC 9112 §2.2, §5.1, §5.2, §6.3, §11.2).
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

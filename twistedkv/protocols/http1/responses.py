@@ -1,7 +1,5 @@
 """Encodes HTTP/1.1 responses like Go's ``net/http``. No I/O."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from twistedkv.protocols.http import STATUS_LINES, UNBUFFERED, CompleteResponse, HeaderFields, RequestHead

@@ -1,7 +1,5 @@
 """The states of a server's HTTP/1.1 connection, and the transitions between them. No I/O."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final
 

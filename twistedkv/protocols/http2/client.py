@@ -1,7 +1,5 @@
 """The client side of an HTTP/2 connection; :mod:`twistedkv.protocols.grpc.client` makes calls with it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import Final, TypeVar

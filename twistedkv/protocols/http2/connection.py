@@ -6,8 +6,6 @@ gRPC server and client, which may also handle a whole request or response in one
 by frame. Server push, priorities and CONNECT are not supported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 

@@ -1,7 +1,5 @@
 """Flow control in both directions, and the queue of outgoing data. RFC 9113 §5.2, §6.9."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from typing import Final

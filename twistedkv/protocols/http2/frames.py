@@ -5,8 +5,6 @@ big-endian) and ``length`` bytes of payload. We read and write length and type a
 §4 (layout), §6 (frame definitions), §7 (error codes).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import IntEnum
 from struct import Struct

@@ -6,8 +6,6 @@ literals. So equal headers have the same encoding on every connection, and can b
 The ``hpack`` library is not used because it takes almost six times as long to decode a typical Go client's headers.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from typing import Final

@@ -5,8 +5,6 @@ inner node has a table that gives, for every byte, the decoded symbols and the n
 first use. We never encode, because plain text is faster for both sides.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from twistedkv.protocols.http2.frames import ErrorCode, ProtocolError

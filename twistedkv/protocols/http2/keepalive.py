@@ -4,8 +4,6 @@ Source: grpc-go ``internal/transport/http2_server.go`` (handlePing, keepalive) a
 etcd ``server/embed/etcd.go`` (serveClients) for the meaning of its options.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import inf
 from typing import Final

@@ -8,8 +8,6 @@ The defaults allow the busiest legitimate clients that we know: grpc-go sends on
 bandwidth, and a client that cancels all its watches resets all their streams at once.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

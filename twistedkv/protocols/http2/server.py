@@ -1,7 +1,5 @@
 """The server side of an HTTP/2 connection: opening streams and closing down. RFC 9113 §3.4, §5.1, §6.8."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import Final, TypeVar

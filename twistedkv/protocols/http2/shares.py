@@ -1,7 +1,5 @@
 """Memory that the streams of one connection take turns to use."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final

@@ -4,8 +4,6 @@ There is no field for the states of RFC 9113 §5.1. A connection's table has onl
 ``remote_closed`` and ``local_closed`` tell apart. Ids above the last opened one are idle; all other ids are closed.
 """
 
-from __future__ import annotations
-
 from twistedkv.errors import KVError
 from twistedkv.protocols.parts import Part
 

@@ -3,8 +3,6 @@
 A :class:`PeerClient` parses the responses on one connection and passes them to its :class:`ConnectionListener`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from io import BytesIO

@@ -1,7 +1,5 @@
 """The state that all connections between this member and the others share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final

@@ -3,8 +3,6 @@
 Source: etcd ``server/etcdserver/api/rafthttp/{util,http,stream,peer}.go``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

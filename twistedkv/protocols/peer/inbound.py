@@ -1,7 +1,5 @@
 """Processes what other members post: single messages, and snapshots, which arrive in pieces."""
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

@@ -3,8 +3,6 @@
 :class:`twistedkv.protocols.peer.peers.Peers` implements it with sockets; tests have an implementation without.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple, Protocol
 

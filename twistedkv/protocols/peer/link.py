@@ -11,8 +11,6 @@ the rest. It also replaces an append stream that reconnects. So any other messag
 Source: etcd ``server/etcdserver/api/rafthttp/peer.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from datetime import datetime
 from functools import partial

@@ -15,8 +15,6 @@ append stream, ``02``   length, raftpb.Message of type MsgApp, or a proposal
 ======================  ===========================================================================================
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from enum import StrEnum

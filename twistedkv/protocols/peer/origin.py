@@ -6,8 +6,6 @@ everywhere.
 Source: etcd ``client/pkg/transport/listener_tls.go`` (checkCertSAN, isHostInDNS).
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Sequence
 from ipaddress import IPv6Address, ip_address

@@ -9,8 +9,6 @@ blocks: messages that cannot be sent are dropped and reported to Raft, which sen
 Source: etcd ``server/etcdserver/api/rafthttp/{transport,peer}.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final

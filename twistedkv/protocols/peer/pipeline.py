@@ -3,8 +3,6 @@
 Source: etcd ``server/etcdserver/api/rafthttp/{pipeline,snapshot_sender}.go``.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """What the peer port needs from the member, and the events that it reports for statistics."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Protocol
 

@@ -4,8 +4,6 @@ Status codes and texts are etcd's (``server/etcdserver/api/rafthttp/http.go``,
 ``server/etcdserver/api/etcdhttp/peer.go``), because its members compare some of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime

@@ -3,8 +3,6 @@
 Source: etcd ``server/etcdserver/api/rafthttp/stream.go``.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections import deque
 from collections.abc import Callable, Sequence

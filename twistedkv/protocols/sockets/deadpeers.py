@@ -5,8 +5,6 @@ a quarter of an hour, so a timer ends that wait. ``TCP_USER_TIMEOUT`` would do t
 that is alive and has only paused reading, such as ``tkv get --stream | less``.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 from contextlib import suppress

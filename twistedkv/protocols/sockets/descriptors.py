@@ -1,7 +1,5 @@
 """The limit on the file descriptors of the process. Windows has none."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Connections between a client and a server in the same process, without a socket."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from enum import IntEnum
 from typing import Final, cast

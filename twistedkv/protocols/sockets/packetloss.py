@@ -1,7 +1,5 @@
 """Reads from the kernel how many packets a TCP connection has sent and lost."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

@@ -16,8 +16,6 @@ use the member, what is left after the first millisecond waits in the queue of i
 meanwhile.
 """
 
-from __future__ import annotations
-
 import select
 import sys
 from collections import deque

@@ -1,7 +1,5 @@
 """Looks at the state of a socket without reading it."""
 
-from __future__ import annotations
-
 import select
 from socket import socket
 

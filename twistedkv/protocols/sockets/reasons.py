@@ -1,7 +1,5 @@
 """Describes failed and lost connections in plain words, in place of Twisted's texts."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

@@ -4,8 +4,6 @@ Several processes can share a port (``--socket-reuse-port``). A port on all inte
 either wildcard address, as in Go.
 """
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 from errno import EADDRNOTAVAIL, EAFNOSUPPORT

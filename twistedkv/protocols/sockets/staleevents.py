@@ -8,8 +8,6 @@ Twisted polls for a list of events, and looks up each one's socket by its descri
 3. Twisted passes the refusal to the client port, and closes it. Unlike a connection, a port is never opened again.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.base import BasePort

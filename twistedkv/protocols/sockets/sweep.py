@@ -1,7 +1,5 @@
 """Checks of all connections of a port, in which one connection's error does not affect the others."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Protocol, TypeVar
 

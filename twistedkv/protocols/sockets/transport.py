@@ -8,8 +8,6 @@ left to Twisted. Incoming data is read by a :class:`Poller`, if there is one. Tw
 For Twisted's TCP transport this object is a protocol. For the protocol ``inner`` it is the transport.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from enum import IntEnum
 from socket import socket

@@ -8,8 +8,6 @@ A connection writes only one piece of a large response at a time. Connections wi
 not wait for them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import islice
 from typing import Final, Protocol

@@ -7,8 +7,6 @@ The command line imports this module, but seldom needs ``cryptography``, which i
 imports it when it is called.
 """
 
-from __future__ import annotations
-
 import re
 import ssl
 import sys

@@ -7,8 +7,6 @@ The command line makes single calls without Twisted, so this module does not imp
 imported late.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 etcd does the same if two client URLs differ only in their scheme (``server/embed/serve.go``, with cmux).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -8,8 +8,6 @@ An unfinished handshake is either *queued*, because the client has sent somethin
 client's turn. Waiting in the queue is no reason to abort one: its client would begin again, and add to the load.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable

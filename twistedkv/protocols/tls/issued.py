@@ -3,8 +3,6 @@
 A renewal keeps the key, so the key's ID stands for all certificates of its holder, past and future.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 Clients import this module, too, so ``cryptography``, which is slow to import, is imported late.
 """
 
-from __future__ import annotations
-
 import json
 import ssl
 import sys

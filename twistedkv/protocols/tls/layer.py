@@ -4,8 +4,6 @@ Encryption uses the standard library's ``ssl`` with memory buffers, at less than
 Changed files apply to new connections.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Callable, Iterable, Mapping

@@ -5,8 +5,6 @@ message, and closes the connection without reading from it. The other side has v
 else can forge that message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

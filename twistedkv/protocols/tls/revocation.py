@@ -1,7 +1,5 @@
 """Disconnects clients and peers whose certificate is revoked while they are connected. etcd lets them stay."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final

@@ -6,8 +6,6 @@ Sources: spiffe/spiffe ``standards/SPIFFE-ID.md`` §2, ``standards/X509-SVID.md`
 The command line imports this module, so ``cryptography``, which is slow to import, is imported late.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

@@ -15,8 +15,6 @@ The cost is a slower failover in some cases: a follower that lacks the last entr
 cluster may have to wait for another follower's timeout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 

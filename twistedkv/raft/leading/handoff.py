@@ -8,8 +8,6 @@ So the leader first appends an empty entry, the *probe*. If a quorum stores the 
 without the leader. That also holds for members of etcd, which never report that they are stuck.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from twistedkv.raft.progress import ProgressState

@@ -3,8 +3,6 @@
 The rules are those of the Raft thesis; where it leaves a choice, those of etcd's raft.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from twistedkv.raft import confchange

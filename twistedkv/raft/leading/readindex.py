@@ -5,8 +5,6 @@ read may be served from any state that has applied that index. All waiting reads
 heartbeats carry the number of the round, because responses to earlier heartbeats prove nothing (etcd-io/raft#397).
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from collections.abc import Collection

@@ -3,8 +3,6 @@
 A simple token names the index of its login. Nobody has checked that index yet, so the log may never reach it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple
 

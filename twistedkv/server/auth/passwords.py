@@ -18,8 +18,6 @@ still work.
 Source: Go ``golang.org/x/crypto/bcrypt`` for the format of the hashes, which is the same as etcd's.
 """
 
-from __future__ import annotations
-
 import hmac
 import os
 import sys

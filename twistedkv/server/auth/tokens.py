@@ -9,8 +9,6 @@ have no counterpart.
 Source: etcd ``server/auth/simple_token.go``, ``jwt.go`` and ``options.go``.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import sys

@@ -3,8 +3,6 @@
 :mod:`twistedkv.server.backup.names` describes the objects.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress

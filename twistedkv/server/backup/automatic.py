@@ -11,8 +11,6 @@ Each backup is read back to verify it. A failure to delete an old backup counts 
 is good. A member's metrics describe the newest backup in its directory, whichever member wrote it.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress

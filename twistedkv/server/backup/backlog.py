@@ -1,7 +1,5 @@
 """The entries that a member has applied, but has not seen in the backups yet."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Resolves the name in a command to a file, one object of a bucket, or a whole backup store."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 The commands talk to the server and to the user, and :mod:`twistedkv.server.backup.location` interprets their arguments.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path

@@ -13,8 +13,6 @@ whose name says where in the log the snapshot is. Another empty object, a *link*
 made from.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from datetime import UTC, datetime

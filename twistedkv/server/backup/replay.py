@@ -4,8 +4,6 @@ The entries are applied in a temporary database that has the members and the ver
 the results of entries depend on those. The outcome is an ordinary snapshot, which is then restored like any other.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager

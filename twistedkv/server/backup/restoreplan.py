@@ -4,8 +4,6 @@ Only the series and the index in the log say which state is newer. Times come fr
 been wrong. So a time is first translated to an index, and that fails if the clocks have shown the time more than once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import groupby
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 The position in the log says which backups are the newest. Their times only say to which hour, day and week they belong.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ boto3 finds the credentials, the region, the endpoint and its CA in AWS's usual 
 the first request, so the import runs on the caller's thread, and only if a bucket is used.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import os

@@ -6,8 +6,6 @@ has none for the current interval. So members that share a directory write one b
 down or cannot reach it, and members with directories of their own write one each.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
 from typing import Final

@@ -12,8 +12,6 @@ Entries are stored instead of their effects, because the one :class:`~twistedkv.
 every kind of state, and because a member has them encoded already.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 import zlib

@@ -10,8 +10,6 @@ The entries wait in a :class:`ShippingBacklog`, apart from the Raft log, which i
 store is down for long, the oldest ones are dropped. That leaves a gap, after which a new snapshot is taken.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final

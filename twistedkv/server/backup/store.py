@@ -1,7 +1,5 @@
 """The interface of a backup store, and its implementation for a directory."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

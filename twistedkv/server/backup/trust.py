@@ -6,8 +6,6 @@ A snapshot has the trust of its own point in time, but a restore to any point ne
 encrypted file, as in a snapshot. :mod:`twistedkv.app.restore.trustplan` decides what a restore makes of it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Computes recovery windows from the object names in a backup store."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from heapq import merge

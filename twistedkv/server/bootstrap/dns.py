@@ -10,8 +10,6 @@ targets whose address cannot be resolved, sorts the records, and checks all addr
 could disagree about the cluster. Search domains are not supported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from ipaddress import ip_address

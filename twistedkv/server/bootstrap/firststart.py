@@ -7,8 +7,6 @@ later starts, the identity and the members come from the WAL, and the bootstrap 
 Sources: etcd ``server/etcdserver/{bootstrap,cluster_util}.go``. Unlike etcd, this queries all members in parallel.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial

@@ -9,8 +9,6 @@ resolves, and names with several addresses cause no mismatch. Sources: etcd
 ``server/etcdserver/api/membership/cluster.go``, ``server/storage/util.go``.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ its name and URLs, and waits until there are enough members. The first members t
 Source: etcd 3.6 ``server/etcdserver/api/v3discovery/discovery.go``.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from twisted.internet.task import deferLater

@@ -6,8 +6,6 @@ WAL is too far behind. A long queue is applied over several turns. Raft limits i
 while too many are not applied (:data:`twistedkv.raft.state.MAX_BACKLOG_BYTES`).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Tells Raft whether this member has clients. A busy leader replicates in larger batches to a member without any."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from twistedkv.raft.node import RaftNode

@@ -1,7 +1,5 @@
 """Handles a member's events: clock ticks, changes of the leader or the members, and applied entries."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

@@ -7,8 +7,6 @@ They are also held while the leader is full, because too much of its log is not 
 A proposal that is bound to a term is held, too. Raft drops it if that term has ended by then.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 from typing import Final, NamedTuple

@@ -8,8 +8,6 @@ snapshot, with which the next start completes the installation: :func:`finish_in
 Source: etcd ``server/etcdserver/server.go`` (applySnapshot), which swaps a file instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -24,8 +24,6 @@ the time at which the leader began.
 Source: etcd ``server/lease/lessor.go`` (Promote, Renew, runLoop) and ``server/etcdserver/server.go``, run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from operator import itemgetter

@@ -1,7 +1,5 @@
 """Stops a member, either on request or after a fatal error, and schedules its drive loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

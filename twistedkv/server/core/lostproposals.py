@@ -15,8 +15,6 @@ leadership transfer, the error comes later, because the former leader may still 
 :mod:`twistedkv.server.core.forwarded`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@ Source: etcd ``server/etcdserver/v3_server.go`` (processInternalRaftRequestOnce,
 (configure).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ applied, and heartbeats and reads are answered. Responses to a leader or a candi
 If another process may have taken over the WAL, the loop does nothing at all, as if this process was suspended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

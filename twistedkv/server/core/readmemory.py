@@ -22,8 +22,6 @@ lease, the lists of users and roles, and the keys of a lease that the leader sen
 A read that has waited shows the revision at which it begins, and the user's permissions are checked at that revision.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import closing

@@ -6,8 +6,6 @@ round's index. Unlike in etcd, rounds overlap. DESIGN.md explains why that is sa
 Source: etcd ``server/etcdserver/v3_server.go``, linearizableReadLoop and requestCurrentIndex.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

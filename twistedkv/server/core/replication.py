@@ -6,8 +6,6 @@ Raft and the transport use it; the one in the replicated state changes when the 
 the same changes in the same order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 

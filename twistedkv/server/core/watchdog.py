@@ -17,8 +17,6 @@ after ``IDLE_S`` without a write.
 Time is counted in ticks. So a process that was suspended does not blame its disk for the pause.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

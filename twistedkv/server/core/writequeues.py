@@ -7,8 +7,6 @@ take turns here; the leader takes the proposals of other members as they come.
 The wait has no timeout as long as entries are applied. A write whose call has ended is dropped.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field

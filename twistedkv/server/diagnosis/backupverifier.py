@@ -1,7 +1,5 @@
 """Verifies a member's backups by a test restore on request, one at a time, and keeps the last result."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

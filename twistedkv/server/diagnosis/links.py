@@ -6,8 +6,6 @@ has changed, and the Raft messages of both directions can travel on connections 
 For a member that runs etcd or a release without this test, only the cluster ID is compared, not the member ID.
 """
 
-from __future__ import annotations
-
 import ssl
 from contextlib import suppress
 from functools import partial

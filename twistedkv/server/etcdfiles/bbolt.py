@@ -10,8 +10,6 @@ branch has the distance to and length of the first key below it (4 bytes each), 
 in memory. Source: bbolt ``page.go``, ``db.go`` (meta), ``bucket.go``, ``node.go``.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from itertools import accumulate, chain, repeat

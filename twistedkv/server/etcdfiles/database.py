@@ -9,8 +9,6 @@ We check that pages are inside the file, keys ascend and messages can be decoded
 does not detect corrupt values. Source: etcd ``server/storage/schema``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial

@@ -7,8 +7,6 @@ to the new member's log.
 Source: etcd ``server/etcdserver/{bootstrap,server}.go``, ``server/etcdserver/api/snap/snapshotter.go``.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import google_crc32c

@@ -1,7 +1,5 @@
 """Unpacks a snapshot that was compressed or put into an archive. The content decides, not the name of the file."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

@@ -11,8 +11,6 @@ bucket of 3.5.1 lacks client URLs, and some releases leave promoted learners or 
 ``server/etcdserver/api/membership``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 Sources: etcd ``etcdutl/snapshot/v3_snapshot.go``, ``etcdutl/etcdutl/hashkv_command.go``.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable

@@ -5,8 +5,6 @@ highest one says that the number of padding bytes after it is in the next lower 
 checksum continues the one before it, over the data alone. Source: etcd ``server/storage/wal/{wal,decoder}.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise

@@ -14,8 +14,6 @@ The file has no name, so the operating system deletes it when it is closed, even
 Sources of the buckets: etcd ``server/mvcc/buckets/bucket.go``, ``server/etcdserver/cindex/cindex.go``.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 from collections.abc import Callable, Iterator

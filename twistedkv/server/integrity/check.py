@@ -1,7 +1,5 @@
 """Checks a whole database, in one pass over its rows."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import Final, NamedTuple, cast

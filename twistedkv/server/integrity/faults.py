@@ -1,7 +1,5 @@
 """The faults that an integrity check finds in a database, and how the operator can repair them."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

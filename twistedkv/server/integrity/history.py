@@ -1,7 +1,5 @@
 """Checks the history of all keys, row by row."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 

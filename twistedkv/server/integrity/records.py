@@ -1,7 +1,5 @@
 """Checks the records: members, leases, users and roles, alarms, the v2 store, and the applied index."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ All voters repeat both in their reports. So they outlast a change of the leader 
 in the log.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from twistedkv.pb.leadership_pb2 import LeaderMove, VoterReport

@@ -1,7 +1,5 @@
 """Sends this member's reports to the other voters, and receives theirs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final

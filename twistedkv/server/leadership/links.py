@@ -8,8 +8,6 @@ An immediate response would need twice as many messages. It would also hide the 
 just sent a request is usually still running when the response arrives.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection
 from math import inf

@@ -1,7 +1,5 @@
 """Applies the policy over time: transfers leadership when another voter has been clearly better for a while."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from math import inf

@@ -1,7 +1,5 @@
 """Decides which voters would be clearly better leaders. The functions are pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from math import inf
 from typing import Final, NamedTuple

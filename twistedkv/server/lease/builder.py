@@ -1,7 +1,5 @@
 """Creates the parts that handle lease requests, and connects them to the member."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from twistedkv.raft.messages import MessageType

@@ -7,8 +7,6 @@ or if no answer arrives. Renewing twice does no harm.
 Source: etcd ``server/etcdserver/v3_server.go`` (LeaseRenew, LeaseTimeToLive, waitLeader).
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

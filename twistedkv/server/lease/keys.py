@@ -1,7 +1,5 @@
 """Reads the keys of a lease, which may be millions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final

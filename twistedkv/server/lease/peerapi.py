@@ -4,8 +4,6 @@ Status codes and texts are etcd's (``server/lease/leasehttp/http.go``), because 
 does not lead refuses both requests, because it does not know when leases expire.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 

@@ -3,8 +3,6 @@
 Source: etcd ``server/lease/leasehttp/http.go``, RenewHTTP and TimeToLiveHTTP.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from twisted.internet.defer import Deferred

@@ -11,8 +11,6 @@ leader. Its revocation may be among these entries, as in etcd 3.7 with the featu
 Source: etcd ``server/lease/lessor.go`` (Renew, Lookup), ``server/etcdserver/v3_server.go`` (LeaseRenew).
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -4,8 +4,6 @@ Answers are not in the order of the queries. One that has to wait, such as that 
 in a later batch, so that it does not delay the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, Final

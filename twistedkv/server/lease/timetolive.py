@@ -1,7 +1,5 @@
 """The answer to LeaseTimeToLive. It may have millions of keys, so it is encoded in slices."""
 
-from __future__ import annotations
-
 from math import ceil
 from typing import Final, NamedTuple
 

@@ -10,8 +10,6 @@ A copy of a member, such as a cloned machine, looks like a member that has moved
 recorded URLs tells them apart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Final

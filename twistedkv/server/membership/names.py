@@ -5,8 +5,6 @@ redeemed. That entry also writes the other invitations for the name, unchanged, 
 two claims that did not know of each other. :mod:`twistedkv.server.tasks.publish` checks the name of any other member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from twistedkv.config.joining import plain_name

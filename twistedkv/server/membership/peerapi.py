@@ -3,8 +3,6 @@
 Sources: etcd ``server/etcdserver/api/etcdhttp/peer.go``, ``server/etcdserver/server.go`` (DowngradeEnabledHandler).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final

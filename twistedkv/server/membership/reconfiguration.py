@@ -9,8 +9,6 @@ Sources: etcd ``server/etcdserver/server.go`` (AddMember and what follows), ``se
 ``server/etcdserver/cluster_util.go`` (promoteMemberHTTP), ``client/pkg/types/urls.go``.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ Raft abandons a transfer after one election timeout without reporting it, so thi
 Source: etcd ``server/etcdserver/server.go``, MoveLeader and TransferLeadership.
 """
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.task import deferLater
 from twisted.logger import Logger

@@ -12,8 +12,6 @@ Names, types and buckets: etcd 3.5 to 3.7 ``etcdserver/metrics.go``, ``etcdserve
 ``mvcc/backend/metrics.go``, ``api/snap/metrics.go``; go-grpc-prometheus ``server_metrics.go``.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 from collections import Counter, defaultdict

@@ -7,8 +7,6 @@ Names, types and buckets: etcd 3.5 ``etcdserver/api/rafthttp/metrics.go``. etcd 
 two connections every 30 s; we record each probe, one every 4 s.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final

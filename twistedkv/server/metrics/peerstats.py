@@ -9,8 +9,6 @@ reports, not the sender of the last append. If a rate cannot be calculated it is
 And the deviation is 0 if rounding makes the variance negative.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable
 from math import sqrt

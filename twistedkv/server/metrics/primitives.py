@@ -1,7 +1,5 @@
 """Histograms without locks, single samples, and their text format for Prometheus."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Sequence

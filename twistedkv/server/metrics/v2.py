@@ -3,8 +3,6 @@
 Source: etcd ``server/etcdserver/api/v2store/metrics.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from prometheus_client.metrics_core import Metric

@@ -4,8 +4,6 @@ etcd measures each response. Here all that are sent after a batch of changes are
 may go to thousands of watchers. Source: etcd ``server/etcdserver/api/v3rpc/metrics.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from prometheus_client.metrics_core import Metric

@@ -4,8 +4,6 @@ Each transaction also writes the applied index, so that after a crash the WAL is
 etcd the two could differ: issue 13766.)
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import partial

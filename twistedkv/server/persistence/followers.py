@@ -3,8 +3,6 @@
 A follower that is disconnected or stuck keeps nothing. The limit is that of :class:`WALCompactor`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

@@ -5,8 +5,6 @@ The write is rejected only afterwards, so a client that sees the error also find
 ``server/storage/quota.go``, ``server/etcdserver/api/v3rpc/quota.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Keeps requests that the database cannot store out of the log, where they would hold up all later ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: etcd ``server/storage/mvcc/kvstore_compaction.go``.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass

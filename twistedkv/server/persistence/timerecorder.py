@@ -3,8 +3,6 @@
 Each member records its own time, so members need not agree on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from twistedkv.storage.backend import RevisionTime

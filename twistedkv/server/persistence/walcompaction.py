@@ -7,8 +7,6 @@ A database server may lose what it had synced, by a failover to a standby that l
 WAL also keeps the entries since the snapshot before the last one, or after a restart, as many entries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial

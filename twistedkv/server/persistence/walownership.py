@@ -4,8 +4,6 @@ Another process may take over such a WAL. So the member must send no message and
 :attr:`WALOwnership.is_certain` is true at that moment. The server is asked often enough that it usually is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto

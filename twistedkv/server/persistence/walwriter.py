@@ -9,8 +9,6 @@ syncs of up to 1 ms, a thread was slower, because batches became smaller and eac
 for that thread with a timeout would keep the reactor running if a fast disk stalls, but costs a single writer 6 %.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Once it has started, no other thread may use the backend. Calls run one at a time, in the order of :meth:`run`.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@ Only callers of ``flush`` and ``run_after_flush`` wait for the database. A batch
 one is written. Runs on the reactor's thread; the blocking calls run on the storage thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from time import perf_counter

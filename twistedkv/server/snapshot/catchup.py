@@ -7,8 +7,6 @@ Keeping the log for a fixed time would not help a member whose installation take
 these entries, so it may have to send another snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

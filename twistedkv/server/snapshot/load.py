@@ -3,8 +3,6 @@
 All functions block; call them on the storage thread.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

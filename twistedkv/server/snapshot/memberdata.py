@@ -8,8 +8,6 @@ keys. It also begins a new series, so that it never deletes the backups from bef
 Source: etcd ``etcdutl/snapshot/v3_snapshot.go``, Restore.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final, Protocol
 

@@ -1,7 +1,5 @@
 """Applies committed entries to a database outside of a running member."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, Final
 

@@ -4,8 +4,6 @@
 sends a new snapshot. Source: etcd ``server/etcdserver/api/snap/db.go``.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

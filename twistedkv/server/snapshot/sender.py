@@ -7,8 +7,6 @@ log keeps all entries after the snapshot until the other member has caught up: s
 Source: etcd ``server/etcdserver/snapshot_merge.go`` and ``server.go`` (sendMergedSnap).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial

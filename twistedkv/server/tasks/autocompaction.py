@@ -3,8 +3,6 @@
 Source: etcd ``server/etcdserver/api/v3compactor/{periodic,revision}.go``.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass

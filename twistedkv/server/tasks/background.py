@@ -1,7 +1,5 @@
 """Builds a member's background tasks, and its handlers for requests from other members."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple

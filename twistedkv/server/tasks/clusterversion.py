@@ -14,8 +14,6 @@ The feature level is for members of twistedkv what the cluster version is for th
 Source: etcd 3.7 ``server/etcdserver/version/monitor.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from random import Random

@@ -1,7 +1,5 @@
 """Prometheus metrics whose values are read from the member at each scrape, with etcd's names."""
 
-from __future__ import annotations
-
 import platform
 from collections.abc import Iterator
 

@@ -10,8 +10,6 @@ Source: etcd ``server/etcdserver/corrupt.go``. etcd 3.5 raises the alarm for mem
 member is corrupt.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Rotates the encryption key: encrypts all of a member's data with the first of its keys, while the member serves."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path

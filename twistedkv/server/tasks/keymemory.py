@@ -1,7 +1,5 @@
 """Makes room for new keys under a memory limit."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from twisted.internet.interfaces import IReactorTime

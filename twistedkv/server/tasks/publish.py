@@ -6,8 +6,6 @@ is applied; without a quorum, this waits until there is one.
 Source: etcd ``server/etcdserver/server.go``, publish.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from twisted.internet.defer import Deferred

@@ -5,8 +5,6 @@ time has caught up. But a clock that is behind looks much the same, and must not
 times are replaced only if they suggest that the clock was far ahead for a short time; see :func:`correct_times`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from twisted.internet.interfaces import IReactorTime

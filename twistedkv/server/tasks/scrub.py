@@ -15,8 +15,6 @@ Other corruption is found only by this scan. Until then, it has these effects:
 The times of revisions have no checksums.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -16,8 +16,6 @@ Live keys  History  Result
 =========  =======  ==========================================================================
 """
 
-from __future__ import annotations
-
 from collections import deque
 from contextlib import suppress
 from datetime import timedelta

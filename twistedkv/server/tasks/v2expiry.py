@@ -10,8 +10,6 @@ other, each of which expires one slice of them.
 Source: etcd ``server/etcdserver/server.go`` (sync), which proposes the time twice a second while any key has a TTL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

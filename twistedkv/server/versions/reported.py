@@ -7,8 +7,6 @@ leader has lowered the cluster version. It cannot do so earlier: a leader that r
 all members are still newer than the target.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Final

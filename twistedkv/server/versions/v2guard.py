@@ -14,8 +14,6 @@ restart while one of 3.7 is in the cluster.
 Source: etcd 3.6 ``server/etcdserver/server.go`` (applyEntryNormal), ``api/membership/storev2.go`` (IsMetaStoreOnly).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -5,8 +5,6 @@ full at a different batch. If their events exceed the limit, the streams that ha
 ended. Their clients lose nothing: they watch again from the last revision that they have received.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

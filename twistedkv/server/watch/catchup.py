@@ -1,7 +1,5 @@
 """Brings watches that are behind up to date. They share each batch of past changes, however many they are."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
 from typing import Protocol

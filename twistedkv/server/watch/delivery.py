@@ -1,7 +1,5 @@
 """Sends events to groups of watches, and runs this and all other work on watches in slices."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable
 from dataclasses import dataclass

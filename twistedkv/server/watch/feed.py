@@ -19,8 +19,6 @@ Everything runs on the reactor's thread, except for reading the database. Source
 ``server/storage/mvcc/watchable_store.go``, ``watcher.go`` and ``server/etcdserver/api/v3rpc/watch.go``.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Protocol

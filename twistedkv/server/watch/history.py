@@ -3,8 +3,6 @@
 Each call of the database reads one slice, so that other calls can run in between.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple, Protocol
 

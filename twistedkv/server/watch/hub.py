@@ -5,8 +5,6 @@ would delay every other client of its feed. It gets a feed of its own, whose sli
 clients share one feed, so that their equal events are encoded once, and they catch up together.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable

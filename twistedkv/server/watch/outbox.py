@@ -5,8 +5,6 @@ reference while the call is full. Otherwise the first watches would fill the cal
 encoded again and again for the others.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

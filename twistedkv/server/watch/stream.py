@@ -3,8 +3,6 @@
 Source: etcd ``server/etcdserver/api/v3rpc/watch.go``.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Callable
 from dataclasses import dataclass

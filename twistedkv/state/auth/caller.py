@@ -1,7 +1,5 @@
 """Identifies who sent a request."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final, NamedTuple
 

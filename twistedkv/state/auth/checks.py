@@ -3,8 +3,6 @@
 Source: etcd ``server/etcdserver/apply_auth.go`` of 3.5.33, with the fixes for all earlier security advisories.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from itertools import chain
 

@@ -6,8 +6,6 @@ carries the revision at which it was checked, and is refused if users or roles h
 Sources: etcd ``server/auth/store.go``, ``range_perm_cache.go``.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Callable, Iterable, Mapping

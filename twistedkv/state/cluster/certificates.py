@@ -6,8 +6,6 @@ they were read, and the keys of a removed member are revoked. :mod:`twistedkv.ap
 Like the entry that raises the feature level, a change is logged as a range request, which etcd ignores.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 

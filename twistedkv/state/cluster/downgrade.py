@@ -4,8 +4,6 @@ The leader carries it out; see :mod:`twistedkv.server.tasks.clusterversion`. Sou
 ``server/etcdserver/version``.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Final, NamedTuple

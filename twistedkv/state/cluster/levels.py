@@ -15,8 +15,6 @@ The same entry carries the cluster's *series*, a random ID that tells its backup
 the same cluster ID. The last such entry wins. No result of an entry depends on the series, so it needs no level.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 Sources: etcd ``server/etcdserver/api/membership/{member,cluster}.go`` for the ids and the JSON format.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence

@@ -6,8 +6,6 @@ it proposes it (:mod:`twistedkv.quotas`), so members of etcd and ours apply all 
 Like the entry that raises the feature level, a change of a quota is logged as a range request, which etcd ignores.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

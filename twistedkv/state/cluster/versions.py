@@ -1,7 +1,5 @@
 """Versions that members report to each other, such as ``3.5.33`` or ``3.6.0-rc.1``."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

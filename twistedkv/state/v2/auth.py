@@ -15,8 +15,6 @@ Sources: etcd ``server/etcdserver/api/v2auth/{auth,auth_requests}.go``. Request 
 ``encoding/json`` does: field names in any case, ``null`` ignored, the last duplicate wins, trailing data ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from http import HTTPStatus

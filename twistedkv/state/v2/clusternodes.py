@@ -16,8 +16,6 @@ The nodes are read only from another member's snapshot (:func:`read_cluster`).
 Sources: etcd ``server/etcdserver/api/membership/{store,cluster,storev2}.go``.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Source: etcd ``server/etcdserver/api/v2error/error.go``.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from http import HTTPStatus
 

@@ -3,8 +3,6 @@
 Source: etcd ``server/etcdserver/api/v2store/{event,node_extern,stats}.go``.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple

@@ -10,8 +10,6 @@ can be in the same cluster. The format of snapshots has always allowed fewer tha
 Source: etcd ``server/etcdserver/api/v2store/event_history.go``.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from typing import Final, NamedTuple

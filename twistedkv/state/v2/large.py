@@ -6,8 +6,6 @@ tree of one index. The database gets all records of the entry in one batch, afte
 those of a large directory by their prefix.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, MutableMapping
 from typing import Any, Final
 

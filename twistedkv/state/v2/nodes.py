@@ -4,8 +4,6 @@ A listing is read in slices while writes go on. It copies nothing at its start: 
 about to change, and the listing keeps the old state of those that it may still need.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import islice

@@ -9,8 +9,6 @@
 Invalid UTF-8 is preserved.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -7,8 +7,6 @@ Sources: etcd ``server/etcdserver/server.go`` (applyEntryNormal), ``apply_v2.go`
 ``api/membership/store.go`` for the paths.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Final, NamedTuple

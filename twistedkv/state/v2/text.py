@@ -15,8 +15,6 @@ Sources: etcd ``server/etcdserver/api/v2store/{store,node,node_extern,event,even
 ``time/format.go``, RFC3339Nano; snapshots written by etcd 3.5.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta

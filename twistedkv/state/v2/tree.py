@@ -13,8 +13,6 @@ Sources: etcd ``server/etcdserver/api/v2store/{store,node}.go``. Differences fro
 as up to 3.4; and every refused request counts as a failure, while etcd counts some as successes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import wraps
 from itertools import islice, takewhile

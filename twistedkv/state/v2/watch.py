@@ -12,8 +12,6 @@ the node that it watches twice. Difference from etcd: a stream that starts in th
 while etcd sends one event and then nothing.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Counts the work of a slice across the nested loops of a delivery: over changes, groups, events and watches."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twistedkv.scheduling.slices import SliceSize, Steps

@@ -3,8 +3,6 @@
 Source: etcd ``api/etcdserverpb/rpc.proto`` (WatchResponse), ``server/etcdserver/api/v3rpc/watch.go`` (fragments).
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from twistedkv.pb.encode import HeaderEncoder, varint

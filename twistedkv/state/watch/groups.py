@@ -1,7 +1,5 @@
 """Decides which watches get which changes. Watches that get the same events form a group and share the work."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
 

@@ -3,8 +3,6 @@
 Nearly all watches are for single keys or prefixes. These are looked up in dictionaries, in constant time.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Sequence
 from operator import itemgetter

@@ -3,8 +3,6 @@
 Both are limited in bytes, and share the encoded pairs with the store.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 

@@ -9,8 +9,6 @@ Other packages can test their own backend with it::
 If the backend breaks a promise, the failure message begins with that promise.
 """
 
-from __future__ import annotations
-
 from twistedkv.storage.backend import FROM_KEY
 from twistedkv.storage.contract.case import EVERYTHING, put, tombstone
 from twistedkv.storage.contract.compaction import CompactionContract

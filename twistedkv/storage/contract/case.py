@@ -3,8 +3,6 @@
 Every assertion has a *promise*, a sentence that says what the backend has to do. The failure message begins with it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The part of the contract about deleting old rows and releasing their space."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SkipTest

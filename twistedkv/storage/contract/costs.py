@@ -1,7 +1,5 @@
 """The part of the contract about cost: a call for a few rows must not read the whole database."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from time import perf_counter

@@ -1,7 +1,5 @@
 """Describes in one line how the result of a backend differs from the expected one, however large both are."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from twistedkv.storage.backend import SUB_MASK, RevisionRow, main_of

@@ -1,7 +1,5 @@
 """The part of the contract about failed writes, reopening, and locking."""
 
-from __future__ import annotations
-
 from concurrent.futures import Future, wait
 from threading import Thread
 

@@ -2,8 +2,6 @@
 about the functions of :mod:`twistedkv.storage.paging`.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SkipTest

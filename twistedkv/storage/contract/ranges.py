@@ -1,7 +1,5 @@
 """The part of the contract about reading rows by key, at the newest revision or an old one."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twistedkv.storage.backend import FROM_KEY, PagedBackend, pack

@@ -1,7 +1,5 @@
 """The part of the contract about records, which are stored by bucket and key."""
 
-from __future__ import annotations
-
 from twistedkv.storage.backend import Batch, Bucket
 from twistedkv.storage.contract.case import MIB, BackendCase
 

@@ -1,7 +1,5 @@
 """The part of the contract about :meth:`~twistedkv.storage.backend.Backend.replace`, which must be atomic."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from random import Random
 from weakref import ref

@@ -1,7 +1,5 @@
 """The part of the contract about rows: writing them, and reading them by revision."""
 
-from __future__ import annotations
-
 from twistedkv.storage.backend import FROM_KEY, MAX_MAIN, SUB_MASK, BackendError, Bucket, RevisionRow, pack
 from twistedkv.storage.contract.case import EVERYTHING, MIB, BackendCase, put, tombstone
 

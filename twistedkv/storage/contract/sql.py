@@ -1,7 +1,5 @@
 """The part of the contract about the dialect of an SQL database. Other backends skip it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 

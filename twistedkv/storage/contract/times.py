@@ -1,7 +1,5 @@
 """The part of the contract about :class:`~twistedkv.storage.backend.TimedBackend`, which a backend may leave out."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from twisted.trial.unittest import SkipTest

@@ -1,7 +1,5 @@
 """Encrypts the key of the CA that members with ``--log-in-storage`` keep in their database."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from twistedkv.storage.backend import DamagedError

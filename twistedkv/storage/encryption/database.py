@@ -9,8 +9,6 @@ Each value is encrypted together with its *place* (see :mod:`twistedkv.storage.k
 another row or record.
 """
 
-from __future__ import annotations
-
 import pickle
 import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

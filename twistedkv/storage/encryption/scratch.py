@@ -4,8 +4,6 @@ They are read at any offset, so they have AES-CTR instead of AES-GCM; their cont
 and only in memory. A file begins with a random mark of this process, and its own nonce.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import tempfile

@@ -1,7 +1,5 @@
 """Reads the keys from ``--encryption-key-file`` or ``--encryption-key-command``."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from threading import Event
 from typing import Final

@@ -4,8 +4,6 @@ The place of a part is those random bytes and its number. The first part has the
 part is the only empty one, so nothing can be cut off, moved, or taken from another backup.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterable, Iterator, Mapping

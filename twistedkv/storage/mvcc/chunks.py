@@ -4,8 +4,6 @@ A chunk has no object for a key besides the key itself and its encoded pair, so 
 bytes, and work on many keys is work on lists.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 An SQL database deletes them by one statement. To any other backend they look like records that are deleted one by one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, MutableMapping, Sequence
 from itertools import chain
 from typing import Any, Final, NamedTuple, TypeAlias

@@ -7,8 +7,6 @@ No record here has to exist, and each names the revision that it describes. So i
 which does not update it, uses the database.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

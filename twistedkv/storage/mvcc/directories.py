@@ -3,8 +3,6 @@
 The keys inside a folder are skipped without being read or counted, so a page costs what its entries cost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial

@@ -7,8 +7,6 @@ HashKV and snapshots also verify checksums by column. Other reads verify row by 
 Source: etcd ``server/storage/mvcc/revision.go`` and ``kvstore_txn.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from operator import itemgetter
 from struct import Struct

@@ -4,8 +4,6 @@ The functions return :data:`~twistedkv.scheduling.slices.Steps` that yield a :cl
 database.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass

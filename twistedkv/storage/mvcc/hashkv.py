@@ -5,8 +5,6 @@ It is the CRC-32C of ``key`` followed by all records in revision order. A record
 and ``kvstore.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import takewhile
 from typing import Final

@@ -7,8 +7,6 @@ table ever has to be rebuilt as a whole, as a ``dict`` would when it grows.
 The index limits the memory for values: the pair of a key may be *evicted*, and must then be read from the database.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Loads the store from its database. All functions block."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ None of this needs a value unless the response has it, or is sorted by it.
 Source of the rules: etcd ``server/etcdserver/apply.go`` (Range), which applies the limit before sorting in some cases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from heapq import merge
 from itertools import islice

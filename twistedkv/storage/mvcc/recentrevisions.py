@@ -5,8 +5,6 @@ a count needs no database, and a page needs it only for the keys that were put a
 memory. A put has nothing to record for this.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections import deque

@@ -7,8 +7,6 @@ Each item is a fact on its own: the key had this pair from its ``mod_revision`` 
 it. So the cache may lack any item, and is never wrong.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections import deque

@@ -3,8 +3,6 @@
 A read shares the chunks of its range with the index. But writes may replace all of them while it runs, so they count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from copy import copy
 from typing import Final

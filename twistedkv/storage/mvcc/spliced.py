@@ -4,8 +4,6 @@ A delete that removes a million keys from the index has to give the database a r
 With this, it is still a single, short step.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate, chain

@@ -17,8 +17,6 @@ transaction deletes a million keys:
 Source of the rules: etcd ``server/storage/mvcc/kvstore_txn.go`` and ``kvstore.go``.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """What the errors and the settings of a server mean for the member, and what the operator can do about them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 

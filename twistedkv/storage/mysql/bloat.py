@@ -1,7 +1,5 @@
 """The space that InnoDB needs for a row, and what keeps it from purging deleted rows."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sqlalchemy import ColumnElement, Connection, case, func

@@ -1,7 +1,5 @@
 """The :class:`~twistedkv.storage.sql.dialect.Dialect` of MySQL and MariaDB, on one server or in a Galera cluster."""
 
-from __future__ import annotations
-
 import errno
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A connection of PyMySQL that verifies TLS, notices a lost or frozen server, and can be ended from another thread."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Callable

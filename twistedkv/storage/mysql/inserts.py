@@ -4,8 +4,6 @@ Compared with the text of an INSERT, that takes the member and the server less t
 and a fifth for large ones. Each function returns False, and writes nothing, if the caller has to send text instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import cache
 from itertools import accumulate

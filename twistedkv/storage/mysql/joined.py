@@ -4,8 +4,6 @@ That row has the number of rows, a text with all numbers and the lengths of all 
 bytes of each binary column.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from itertools import accumulate

@@ -4,8 +4,6 @@
 each byte in a statement. So a statement that is too long first puts its values together in variables of the session.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from itertools import count

@@ -8,8 +8,6 @@ commit of its own, and a replica that confirms that commit has all earlier ones,
 that only the primary has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cached_property

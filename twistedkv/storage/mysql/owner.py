@@ -5,8 +5,6 @@ its own clock, so the clocks need not agree. Of two changes of the row on differ
 owner that was merely slow cannot write afterwards, because of the mark of :mod:`twistedkv.storage.sql.commits`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing, suppress
 from threading import Event, Thread

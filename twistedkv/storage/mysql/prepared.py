@@ -4,8 +4,6 @@ The packets are COM_STMT_PREPARE and COM_STMT_EXECUTE of the client/server proto
 neither ``sql_mode`` nor a character set applies to them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from struct import Struct
 from typing import Any, Final, NamedTuple

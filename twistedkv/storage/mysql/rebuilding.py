@@ -1,7 +1,5 @@
 """Rebuilds a table to free its unused space, unless another session has an open transaction on it."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 This module imports PyMySQL, which is optional. So import it only when a connection is needed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from math import inf

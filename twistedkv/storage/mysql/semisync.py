@@ -9,8 +9,6 @@ Sources: ``commit_trx`` in MariaDB's ``sql/semisync_master.cc``, and ``commitTrx
 ``plugin/semisync/semisync_source.cc``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ kine's spelling is accepted, too: https://github.com/go-sql-driver/mysql#dsn-dat
 before ``tcp(…)`` or ``unix(…)`` is not percent-encoded. No error message contains a part of the URL.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """MySQL's and MariaDB's parts of the views."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """What the operator can do about the errors of a PostgreSQL server."""
 
-from __future__ import annotations
-
 import re
 
 from sqlalchemy.dialects.postgresql import dialect

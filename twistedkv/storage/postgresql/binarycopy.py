@@ -3,8 +3,6 @@
 This costs the member about a tenth of the CPU time of an INSERT, for which the driver converts each value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from struct import Struct
 

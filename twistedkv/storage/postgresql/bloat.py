@@ -1,7 +1,5 @@
 """The space that PostgreSQL needs for a row, and what keeps it from removing dead rows."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sqlalchemy import ColumnElement, Connection, func

@@ -1,7 +1,5 @@
 """Prepares the tables for PostgreSQL's own ways to copy a database."""
 
-from __future__ import annotations
-
 from sqlalchemy import Connection
 from sqlalchemy.exc import DBAPIError
 from twisted.logger import Logger

@@ -4,8 +4,6 @@ Other sessions, such as psql or a backup, may use the tables at the same time. W
 because the member uses a single connection for everything.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

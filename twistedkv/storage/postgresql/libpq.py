@@ -3,8 +3,6 @@
 This module imports psycopg, which is optional. So import it only when a connection is needed.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -4,8 +4,6 @@ The upper half of a key is the OID of the member's schema, so that members in ot
 releases have 0 there. So as long as such a release could use the tables, a process takes the former key, too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

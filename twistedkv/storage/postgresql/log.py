@@ -7,8 +7,6 @@ with rows that only the primary has.
 The server's settings decide whether commits wait for a standby. The WAL's session follows them when they are reloaded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Sequence
 from functools import cached_property
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Finds the sessions that keep a table from being rebuilt, without waiting for its lock."""
 
-from __future__ import annotations
-
 from threading import Event
 from typing import Final
 

@@ -7,8 +7,6 @@ If only a later schema has a member's tables, they may belong to another member,
 created afterwards. Either guess could lose data, so the operator has to decide.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence, Set

@@ -1,7 +1,5 @@
 """Connects to the right server among those in a URL, and disconnects when that server's role changes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from threading import Event
 from typing import TYPE_CHECKING, Any

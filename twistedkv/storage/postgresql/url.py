@@ -6,8 +6,6 @@ SQLAlchemy's spellings are accepted, too: ``host=a:1&host=b:2`` for several serv
 and characters that are not percent-encoded where their meaning is clear. No error message contains a part of the URL.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import Final, NamedTuple

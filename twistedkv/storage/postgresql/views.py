@@ -1,7 +1,5 @@
 """PostgreSQL's parts of the views."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from sqlalchemy import Connection, Integer, case, cast, func, literal_column

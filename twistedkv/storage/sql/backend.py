@@ -7,8 +7,6 @@ A lost connection is replaced only at the start of the next call, never within o
 the tables has to be checked first: see :meth:`SQLBackend._connect`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial

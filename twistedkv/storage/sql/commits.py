@@ -10,8 +10,6 @@ The mark also excludes other writers: a transaction is rolled back unless it fin
 It says nothing about a restore of single tables, so their ends are checked, too, before anything is added to them.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import NamedTuple
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """Statements for large deletions, which would be slow if each key were handled like any other."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, groupby, islice

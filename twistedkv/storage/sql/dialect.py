@@ -27,8 +27,6 @@ lacks the function ``octet_length``             nothing, but compile ``schema.By
 :mod:`twistedkv.storage.mysql.dialect` overrides most methods.
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 from abc import ABC, abstractmethod

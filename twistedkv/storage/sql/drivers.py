@@ -1,7 +1,5 @@
 """Evens out the differences between drivers that SQLAlchemy leaves, for the portable defaults of a dialect."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 Such a record is stored under a hash of its key, and its value begins with the key.
 """
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 _MARK = b"\0long "  # This is followed by the SHA-256 of the key.

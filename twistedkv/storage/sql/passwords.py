@@ -1,7 +1,5 @@
 """Gets the password for a new connection from a program, for logins whose passwords expire after minutes."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Reads the tables of an SQL database without a lock, while a member may be using them."""
 
-from __future__ import annotations
-
 from itertools import starmap
 from operator import ne
 from typing import NamedTuple

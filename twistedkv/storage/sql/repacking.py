@@ -5,8 +5,6 @@ So deleting every second row frees no page, and its space is never used again. V
 needs room for two copies of the database. Instead, a few rows at a time are deleted and inserted again.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from sqlalchemy import Connection

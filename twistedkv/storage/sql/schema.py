@@ -7,8 +7,6 @@ needs it; see :mod:`twistedkv.storage.sql.backend`. Its entries have everything 
 listed and counted without reading ``revisions``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """SQLite's :class:`~twistedkv.storage.sql.dialect.Dialect`."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import mmap

@@ -6,8 +6,6 @@ has connected, and from then on only those that it adds or deletes. The count is
 would not update it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from time import monotonic

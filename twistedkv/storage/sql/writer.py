@@ -7,8 +7,6 @@ SQLAlchemy's handling of parameters.
 would gain little: a member that writes no rows at all handles only 15% more puts.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cache

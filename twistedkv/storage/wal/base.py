@@ -5,8 +5,6 @@ A WAL is a sequence of records: entries with the hard state, or a snapshot that 
 server.
 """
 
-from __future__ import annotations
-
 import sys
 from abc import ABC, abstractmethod
 from bisect import bisect_right

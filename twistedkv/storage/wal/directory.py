@@ -1,7 +1,5 @@
 """A directory as the location of a member's WAL."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """The system calls of the write-ahead log, as an object that tests can replace."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

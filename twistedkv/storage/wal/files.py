@@ -19,8 +19,6 @@ Opening a WAL changes no file, because the start may still be refused. The first
 All calls block. Only one thread may use a WAL at a time.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

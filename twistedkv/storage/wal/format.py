@@ -42,8 +42,6 @@ WAL starts after the snapshot's index. If the WAL has another term there or is s
 that replaces entries after the snapshot's index, the next record is in a new segment, whose first index shows it.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Callable, Sequence

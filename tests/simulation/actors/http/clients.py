@@ -1,7 +1,5 @@
 """Clients that read and write by HTTP. Their operations join those of the gRPC clients in the same history."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The connections of HTTP clients, and what all these clients do with them."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from collections import deque
 from collections.abc import Callable, Sequence

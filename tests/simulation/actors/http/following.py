@@ -3,8 +3,6 @@
 Both go on when the faults are over, and the cluster has not recovered until they have the last change.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, NamedTuple
 

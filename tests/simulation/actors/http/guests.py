@@ -1,7 +1,5 @@
 """Guests who use the HTTP API, with a password, a token or a certificate. See :mod:`tests.simulation.actors.guests`."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Clients that compete for a lock, which is a key with a ``ttl``. :mod:`tests.simulation.checks.locks` judges them."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

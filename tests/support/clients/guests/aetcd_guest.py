@@ -3,8 +3,6 @@
 Our own messages are loaded in the same process: both packages bring etcd's message types under etcd's names.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

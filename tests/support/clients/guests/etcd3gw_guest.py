@@ -1,7 +1,5 @@
 """What a user does with ``etcd3gw``, over the JSON gateway: ``python etcd3gw_guest.py HOST PORT CA CERT KEY``."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

@@ -4,8 +4,6 @@
 the stubs register etcd's messages in protobuf's default pool, as any user's do.
 """
 
-from __future__ import annotations
-
 import json
 import queue
 import sys

@@ -1,7 +1,5 @@
 """The base class of tests that start servers."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """The base class of tests with a cluster of twistedkv processes."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from google.protobuf.message import Message

@@ -1,7 +1,5 @@
 """A cluster of two members that are started with their own options for certificates."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.clients.etcdctl import EtcdctlCommand, run

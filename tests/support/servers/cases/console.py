@@ -1,7 +1,5 @@
 """The base class of tests that run the console's server as a process."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ The commands have no options for ports. So each machine is a directory and a loo
 usual ports are free.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

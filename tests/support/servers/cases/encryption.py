@@ -1,7 +1,5 @@
 """A member whose encryption is switched on, and gets a new key."""
 
-from __future__ import annotations
-
 import os
 from base64 import b64encode
 

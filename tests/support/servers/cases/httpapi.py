@@ -1,7 +1,5 @@
 """The base class of tests that use the HTTP API of real processes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final, TypeVar

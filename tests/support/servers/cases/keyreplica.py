@@ -1,7 +1,5 @@
 """The copy of the keys that a standby has, beside a member of the test that changes the database."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The base class of tests whose processes imitate macOS or Windows."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

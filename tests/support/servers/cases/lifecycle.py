@@ -1,7 +1,5 @@
 """Base classes for tests that start a member several times, and look at its files in between."""
 
-from __future__ import annotations
-
 import os
 import re
 import sqlite3

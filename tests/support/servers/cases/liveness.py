@@ -1,7 +1,5 @@
 """A database server or a proxy that hangs, with any server."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, contextmanager

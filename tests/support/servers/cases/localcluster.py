@@ -1,7 +1,5 @@
 """The base class of tests that run ``twistedkvctl cluster``."""
 
-from __future__ import annotations
-
 import os
 import re
 import select

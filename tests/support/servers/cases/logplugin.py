@@ -1,7 +1,5 @@
 """The plugin of ``examples/plugins`` that keeps the log in PostgreSQL, with a driver that twistedkv does not use."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from random import Random

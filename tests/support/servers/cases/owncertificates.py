@@ -1,7 +1,5 @@
 """A server process with the default certificates."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.servers.launchers.processes import TLSFiles, TwistedkvProcess

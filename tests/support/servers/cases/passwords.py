@@ -1,7 +1,5 @@
 """``--storage-password-command`` with any server."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from contextlib import closing

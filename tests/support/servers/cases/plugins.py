@@ -1,7 +1,5 @@
 """Installs a storage plugin of ``examples/plugins``, and uses it as its author would."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The options of the client port, which must apply in every state of a member."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from http.client import HTTPConnection, HTTPResponse
 

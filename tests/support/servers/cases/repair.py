@@ -1,7 +1,5 @@
 """Healing on every database server."""
 
-from __future__ import annotations
-
 from tests.support.security.encryption import OLD, write_keys
 from tests.support.servers.cases.clustercase import QUICK
 from tests.support.servers.launchers.cluster import until

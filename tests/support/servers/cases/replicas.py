@@ -1,7 +1,5 @@
 """What a replica does in any cluster of processes."""
 
-from __future__ import annotations
-
 import json
 import urllib.request
 from collections.abc import Sequence

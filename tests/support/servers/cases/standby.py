@@ -1,7 +1,5 @@
 """Two processes of one member: one serves, and the other one waits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The Raft log in a table of any server: what the shipped contract cannot test with one database."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Gives a process a false wall clock with libfaketime."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.programs import require

@@ -5,8 +5,6 @@ other, so no packet reaches a real network. The kernel removes a namespace with 
 them when a test fails or is killed.
 """
 
-from __future__ import annotations
-
 import ctypes  # noqa: TID251 - only for system calls
 import os
 import subprocess

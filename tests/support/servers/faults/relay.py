@@ -1,7 +1,5 @@
 """A proxy before a database server that can hang, while its kernel keeps the connections alive."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 from threading import Event, Thread

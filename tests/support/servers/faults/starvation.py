@@ -1,7 +1,5 @@
 """A server that gets little CPU time, as on a machine that swaps or has used up its CPU credits."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager

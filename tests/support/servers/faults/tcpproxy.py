@@ -7,8 +7,6 @@ Connections from other processes, such as a test that acts as a member, are alwa
 A proxy cannot drop single packets, or block only one direction of a connection.
 """
 
-from __future__ import annotations
-
 import selectors
 import socket
 import struct

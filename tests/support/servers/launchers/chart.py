@@ -4,8 +4,6 @@
 on the ``PATH``.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import re

@@ -1,7 +1,5 @@
 """Clusters of server processes, of one kind or mixed."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """Runs the command ``twistedkv`` with any command line and environment."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Mapping, Sequence

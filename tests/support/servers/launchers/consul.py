@@ -5,8 +5,6 @@ Prometheus, because Debian's lacks ``consul_sd_configs``. The tests compare answ
 field by field.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -5,8 +5,6 @@ this checkout. This needs root, and a process that :func:`tests.support.servers.
 started.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The smallest possible member of a cluster: a Raft node with its log in memory, and the real peer transport."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from random import Random

@@ -4,8 +4,6 @@ Each has its own network, processes, host name, /etc and /var/lib. They are conn
 /mnt/backups. The kernel removes a machine with its first process, which ends when the test's process does.
 """
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 import sys

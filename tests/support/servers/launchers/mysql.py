@@ -4,8 +4,6 @@ The shared one is started by the first test that needs it, and is stopped when t
 ``TWISTEDKV_TEST_MYSQL`` can name a running server instead, as a URL with a user who has all rights.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import shutil

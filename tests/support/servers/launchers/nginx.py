@@ -1,7 +1,5 @@
 """nginx as a reverse proxy, with one port for each configuration."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

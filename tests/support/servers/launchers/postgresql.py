@@ -4,8 +4,6 @@ It is started by the first test that needs it, listens only on a socket in a tem
 the process exits.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import pwd

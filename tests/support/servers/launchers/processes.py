@@ -5,8 +5,6 @@ its data and its log in one directory, and is stopped by its process id. ``start
 raises an error with the end of the log.
 """
 
-from __future__ import annotations
-
 import http.client
 import os
 import signal

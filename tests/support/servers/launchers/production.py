@@ -8,8 +8,6 @@ No answer may depend on these features, so the tests stay the same. A test that 
 to be off, names it in ``not_preset`` or ``leave_out`` of ``ServerCase``. ``make test-production`` sets the variable.
 """
 
-from __future__ import annotations
-
 import atexit
 import json
 import os

@@ -1,7 +1,5 @@
 """Prometheus as a child process, which scrapes servers under test."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import urllib.error

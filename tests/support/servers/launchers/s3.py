@@ -4,8 +4,6 @@
 the ``PATH``.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """``tkv service serve`` as a process, and what tests need to compare its answers with Consul's."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

@@ -5,8 +5,6 @@ started when the first test in a process needs it, and is stopped when the proce
 and restore everything else.
 """
 
-from __future__ import annotations
-
 import atexit
 import json
 import tempfile

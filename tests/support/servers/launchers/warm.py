@@ -6,8 +6,6 @@ The new process has its own arguments, environment, directory and standard strea
 measurements, start normal processes.
 """
 
-from __future__ import annotations
-
 import atexit
 import multiprocessing
 import os

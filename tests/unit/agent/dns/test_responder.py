@@ -1,7 +1,5 @@
 """What ``tkv service serve`` answers by DNS."""
 
-from __future__ import annotations
-
 import socket
 from collections import Counter
 from collections.abc import Sequence

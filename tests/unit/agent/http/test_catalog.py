@@ -1,7 +1,5 @@
 """What ``tkv service serve`` answers by HTTP."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What ``tkv service serve`` answers below ``/v1/``. tests/system/cli/test_consul.py compares that with Consul."""
 
-from __future__ import annotations
-
 from twisted.internet.error import ConnectionDone
 from twisted.internet.testing import StringTransport
 from twisted.python.failure import Failure

@@ -1,7 +1,5 @@
 """Which signals a program is sent, and work that lasts until a signal or the end of a program."""
 
-from __future__ import annotations
-
 import signal
 from contextlib import nullcontext
 from types import SimpleNamespace

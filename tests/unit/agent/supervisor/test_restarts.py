@@ -1,7 +1,5 @@
 """The turn to restart, through outages and without permissions."""
 
-from __future__ import annotations
-
 import random
 
 from tests.support.clientside.memorycluster import MemoryClusterCase

@@ -1,7 +1,5 @@
 """The file that ``render`` writes."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,7 +1,5 @@
 """When ``tkv render --watch`` writes its file, and which instances it has."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import pairwise
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Templates and their filters."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

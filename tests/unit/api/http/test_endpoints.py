@@ -1,7 +1,5 @@
 """The endpoints for health, version and metrics."""
 
-from __future__ import annotations
-
 from urllib.parse import parse_qs
 
 from twisted.internet.defer import Deferred

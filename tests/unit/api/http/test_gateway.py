@@ -1,7 +1,5 @@
 """The JSON gateway: paths, calls of all kinds, errors and headers."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.trial.unittest import SynchronousTestCase

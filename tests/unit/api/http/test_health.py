@@ -1,7 +1,5 @@
 """The health of a member, as the endpoints report it."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 

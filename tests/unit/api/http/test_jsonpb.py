@@ -1,7 +1,5 @@
 """Protobuf to JSON and back."""
 
-from __future__ import annotations
-
 import base64
 import json
 import random

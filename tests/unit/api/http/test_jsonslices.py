@@ -1,7 +1,5 @@
 """Large messages of the JSON gateway: the same results as for small ones, in slices."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from functools import partial

@@ -1,7 +1,5 @@
 """The v2 API over HTTP/1.1: long polls, streams, bodies and paths."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from typing import Any

@@ -1,7 +1,5 @@
 """WebSockets of the gateway, with wsproto as the client."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from twisted.trial.unittest import SynchronousTestCase

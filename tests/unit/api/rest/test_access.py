@@ -1,7 +1,5 @@
 """Who may use the HTTP API: users, permissions and origins."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 
 from tests.support.members.rest import STREAM, Connection, RestCase, basic

@@ -1,7 +1,5 @@
 """Directories: entries, pages, entity tags and deletion."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from tests.support.members.rest import Response, RestCase

@@ -1,7 +1,5 @@
 """Single keys: names, values, conditions, the past, and errors."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 from urllib.parse import quote

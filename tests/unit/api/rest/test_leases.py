@@ -1,7 +1,5 @@
 """Keys with a TTL: heartbeats, locks, and the leases behind them."""
 
-from __future__ import annotations
-
 from tests.support.members.rest import RestCase
 from twistedkv.pb import rpc_pb2 as pb
 

@@ -4,8 +4,6 @@ After each step, the member must have exactly the model's leases, each open long
 its state differs, and each stream that is read must have all changes. ``TWISTEDKV_SCALE`` multiplies the seeds.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import traceback

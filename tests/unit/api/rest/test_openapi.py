@@ -1,7 +1,5 @@
 """/openapi.json says what the code does. tests/system/api/test_openapi.py checks that with other people's tools."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

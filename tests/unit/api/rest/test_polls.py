@@ -1,7 +1,5 @@
 """Long polls."""
 
-from __future__ import annotations
-
 from tests.support.members.membercase import started
 from tests.support.members.rest import Connection, RestCase
 from tests.support.members.services import ME

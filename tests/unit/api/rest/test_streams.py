@@ -1,7 +1,5 @@
 """Server-sent events."""
 
-from __future__ import annotations
-
 from tests.support.members.membercase import started
 from tests.support.members.rest import STREAM, STREAM_TYPE, Connection, Event, RestCase, parse_events
 from tests.support.members.services import ME

@@ -1,7 +1,5 @@
 """POST /txn."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

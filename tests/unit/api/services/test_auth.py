@@ -1,7 +1,5 @@
 """The Auth service: what it hashes, proposes and refuses. tests/compat compares it with etcd."""
 
-from __future__ import annotations
-
 import base64
 
 from google.protobuf.message import Message

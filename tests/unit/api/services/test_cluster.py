@@ -1,7 +1,5 @@
 """The Cluster service."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

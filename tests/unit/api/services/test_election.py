@@ -1,7 +1,5 @@
 """The Election service with a member in memory."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember

@@ -1,7 +1,5 @@
 """The gRPC health service."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The History service without a server."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred, maybeDeferred

@@ -1,7 +1,5 @@
 """Keepalive streams at a follower, whose renewals wait for the leader at the same time."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 

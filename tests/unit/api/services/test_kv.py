@@ -1,7 +1,5 @@
 """Requests of users, which are refused before they are in the log."""
 
-from __future__ import annotations
-
 from google.protobuf.message import DecodeError
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """The Lease service with a member in memory."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 

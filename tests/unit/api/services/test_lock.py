@@ -1,7 +1,5 @@
 """The Lock service with a member in memory."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember

@@ -1,7 +1,5 @@
 """Small reads share the calls of the storage thread."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember

@@ -1,7 +1,5 @@
 """Under a memory limit, only a response that does not fit is refused."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """KV.RangeStream while the keys change, and for clients that do not read."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.membercase import started

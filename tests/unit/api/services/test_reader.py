@@ -1,7 +1,5 @@
 """Reads that wait, while users are removed, keys are written, revisions are compacted, and rows are lost."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings

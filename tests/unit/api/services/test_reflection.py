@@ -1,7 +1,5 @@
 """gRPC server reflection."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto

@@ -1,7 +1,5 @@
 """Maintenance.Snapshot as a stream."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import tempfile

@@ -1,7 +1,5 @@
 """The Watch service, also with a client that does not read."""
 
-from __future__ import annotations
-
 from google.protobuf.message import DecodeError
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Who may do what by the v2 API: guests, users with passwords, users with certificates, and root."""
 
-from __future__ import annotations
-
 import binascii
 from collections.abc import Coroutine
 from typing import Any

@@ -1,7 +1,5 @@
 """``/v2/auth`` as a client sees it, and what goes through the log for it."""
 
-from __future__ import annotations
-
 import binascii
 import json
 

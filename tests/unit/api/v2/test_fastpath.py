@@ -1,7 +1,5 @@
 """The fast path for requests for keys gives the same responses as the usual one."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

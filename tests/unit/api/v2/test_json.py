@@ -1,7 +1,5 @@
 """What events and errors of the v2 API look like."""
 
-from __future__ import annotations
-
 import json
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Requests for keys of the v2 API: parameters and their faults, answers, proposals and watches."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.internet.task import Clock

@@ -1,7 +1,5 @@
 """``/v2/members`` and ``/v2/machines``: what is shown, changed and refused, in etcd's words."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

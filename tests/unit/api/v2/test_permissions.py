@@ -1,7 +1,5 @@
 """Requests for keys of the v2 API by users who lack a permission, or who lose it meanwhile."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 

@@ -1,7 +1,5 @@
 """``/v2/stats``: what it shows, in etcd's form."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

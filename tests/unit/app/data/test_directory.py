@@ -1,7 +1,5 @@
 """Who may use a data directory, which other files in it prevent a start, and data that would be overlooked."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """``storage import --kine`` from SQLite, and what is the same for all databases."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import closing

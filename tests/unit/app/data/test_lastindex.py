@@ -1,7 +1,5 @@
 """The record of the applied index in the data directory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.internet.task import Clock

@@ -1,7 +1,5 @@
 """A member starts under a memory limit with data that it has written without one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.support.members.repair import SHORT_LOG, Machine, RepairCase

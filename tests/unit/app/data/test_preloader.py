@@ -1,7 +1,5 @@
 """When a standby reads the keys, with a replica whose answers the test gives."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Storage URLs and plugins."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from importlib import invalidate_caches

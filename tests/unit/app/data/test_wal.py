@@ -1,7 +1,5 @@
 """Where a member without PostgreSQL has its WAL."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

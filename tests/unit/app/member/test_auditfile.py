@@ -1,7 +1,5 @@
 """The audit log's file, with a thread that the test lets hang."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

@@ -1,7 +1,5 @@
 """Who may sign in to the console of a member, and with which certificate it asks the others."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.internet.defer import Deferred

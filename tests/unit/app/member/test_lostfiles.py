@@ -1,7 +1,5 @@
 """A running member whose files are deleted or replaced."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the client port serves to which certificate, over real TLS in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Which ports a member opens while it starts or heals."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 from twisted.internet.testing import MemoryReactorClock

@@ -1,7 +1,5 @@
 """The service that drives Raft."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from twisted.internet.task import Clock

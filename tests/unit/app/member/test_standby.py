@@ -1,7 +1,5 @@
 """When a standby takes over, with the answers of the database given by the test."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase

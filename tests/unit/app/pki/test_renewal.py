@@ -1,7 +1,5 @@
 """A member creates, renews and gets its certificates with nothing but its platform: no real clock, thread or socket."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """When the reactor polls instead of sleeping."""
 
-from __future__ import annotations
-
 import socket
 from math import inf
 

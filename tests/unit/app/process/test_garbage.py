@@ -1,7 +1,5 @@
 """The policy for the garbage collector. Its clock counts the objects that a collection scans."""
 
-from __future__ import annotations
-
 import gc
 import sys
 import weakref

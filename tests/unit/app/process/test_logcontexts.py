@@ -1,7 +1,5 @@
 """The reactor serves its sockets as before, but without a logging context."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The log of a member: level, outputs and rotation."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """The log on a real pipe, whose reader is the test."""
 
-from __future__ import annotations
-
 import os
 import sys
 import tty

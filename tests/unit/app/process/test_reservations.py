@@ -1,7 +1,5 @@
 """The heap returns what a burst has left unused."""
 
-from __future__ import annotations
-
 import platform
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A member as a process: start, standby, failures and exit status."""
 
-from __future__ import annotations
-
 import atexit
 import io
 import sys

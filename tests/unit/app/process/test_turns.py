@@ -1,7 +1,5 @@
 """The monitor of the reactor's turns, on a real reactor with a clock that the test sets."""
 
-from __future__ import annotations
-
 import ctypes  # noqa: TID251 - unlike Python's own calls, these do not hide an interruption
 import signal
 import threading

@@ -1,7 +1,5 @@
 """The command that the log advises if no member has the data."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase

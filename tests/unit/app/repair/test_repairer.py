@@ -1,7 +1,5 @@
 """A member keeps a database that is sound, and replaces one that is not only when it has the data."""
 
-from __future__ import annotations
-
 import errno
 import shutil
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A member's real backups in memory."""
 
-from __future__ import annotations
-
 from tests.support.members.wires import WiredCase
 from tests.support.security.encryption import OLD, keyring
 from tests.unit.server.backup.support import MemoryBackupStore, tasks_of

@@ -1,7 +1,5 @@
 """restore() and verify() as library calls."""
 
-from __future__ import annotations
-
 import io
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Keys are read from the backups of a member with a simulated clock."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from pathlib import Path

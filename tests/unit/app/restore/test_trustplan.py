@@ -1,7 +1,5 @@
 """Whom a restored member trusts. The backups are made up, and the restores are those of the command."""
 
-from __future__ import annotations
-
 import shlex
 import signal
 import tempfile

@@ -1,7 +1,5 @@
 """What the test restore of doctor finds in real backups."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from tests.support.security.encryption import NEW, OLD, keyring

@@ -1,7 +1,5 @@
 """What ``certs`` shows."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """``certs rotate-ca`` with a real channel to a cluster in memory, and the proxies in an invitation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import redirect_stdout
 from io import StringIO

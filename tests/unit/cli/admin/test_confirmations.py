@@ -1,7 +1,5 @@
 """When ``certs revoke`` fails although the revocation is recorded."""
 
-from __future__ import annotations
-
 from contextlib import redirect_stderr
 from io import StringIO
 

@@ -1,7 +1,5 @@
 """Which of several servers has the newest data."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager, redirect_stderr

@@ -1,7 +1,5 @@
 """``snapshot restore`` and other commands that work on files."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import io

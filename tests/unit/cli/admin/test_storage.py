@@ -1,7 +1,5 @@
 """``storage copy`` and ``storage check``."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.clientside.clirunner import CliRunner

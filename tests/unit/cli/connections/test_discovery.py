@@ -1,7 +1,5 @@
 """``--discovery-srv`` of twistedkvctl."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet import reactor as trial_reactor  # noqa: TID251  the one that trial runs

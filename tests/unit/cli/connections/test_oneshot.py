@@ -1,7 +1,5 @@
 """Single calls without Twisted, from a thread to a real client port."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the global options say about the connection, and what is refused before there is one."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.cli.connections.target import CommandTarget

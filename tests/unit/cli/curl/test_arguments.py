@@ -1,7 +1,5 @@
 """Which words of a command line for curl are paths."""
 
-from __future__ import annotations
-
 from shlex import split
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """What doctor finds out about members whose calls fail."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import UTC, datetime

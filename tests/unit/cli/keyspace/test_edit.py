@@ -1,7 +1,5 @@
 """``edit``: what it advises for a binary value."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from io import BytesIO

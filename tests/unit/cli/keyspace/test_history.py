@@ -1,7 +1,5 @@
 """``history``: which revisions of a key are left, and when they were reached."""
 
-from __future__ import annotations
-
 import os
 import time
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """``import``: what its preview shows is what happens."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """``ls`` and ``tree`` for a user who may read only some keys."""
 
-from __future__ import annotations
-
 from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.cli.keyspace import listing
 from twistedkv.client.kv import rangereader

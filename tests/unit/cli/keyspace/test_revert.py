@@ -1,7 +1,5 @@
 """``revert``: restores past values in one transaction."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.commands.changes import ChangeCase, Terminal

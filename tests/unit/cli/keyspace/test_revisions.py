@@ -1,7 +1,5 @@
 """Reading and comparing the data of a past time or revision."""
 
-from __future__ import annotations
-
 import os
 import time
 from datetime import UTC, datetime

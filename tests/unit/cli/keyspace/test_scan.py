@@ -1,7 +1,5 @@
 """Reading many keys in pages."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.support.clientside.memorycommands import MemoryCommandCase

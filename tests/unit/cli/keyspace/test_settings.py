@@ -1,7 +1,5 @@
 """Imported settings reach ``mirror_settings`` as they were written, or a message names their key."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """The format of the file that ``export`` writes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.clientside.memorycommands import MemoryCommandCase

@@ -1,7 +1,5 @@
 """How ``diff``, ``history`` and ``edit`` print the difference between two values."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.cli.keyspace.diff import value_changes

@@ -1,7 +1,5 @@
 """``lease``: the hint for an ID in decimal."""
 
-from __future__ import annotations
-
 from io import BytesIO
 
 from tests.support.clientside.memorycommands import MemoryCommandCase

@@ -1,7 +1,5 @@
 """A prefix that lacks its final slash gets a warning on standard error."""
 
-from __future__ import annotations
-
 import io
 
 from tests.support.commands.changes import ChangeCase

@@ -1,7 +1,5 @@
 """Tests for the language of ``twistedkvctl txn``."""
 
-from __future__ import annotations
-
 import click
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """The options in the command that starts an added member."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.cli.membership.joining import port_options, url_options

@@ -1,7 +1,5 @@
 """``tkv service list``, ``disable`` and ``enable``."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 from tests.support.clientside.memorycommands import MemoryCommandCase

@@ -1,7 +1,5 @@
 """Leases that a client keeps alive."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 
 from tests.support.clientside.memorycluster import MemoryClusterCase

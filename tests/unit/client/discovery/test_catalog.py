@@ -1,7 +1,5 @@
 """What a catalog shows while instances change, and through outages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

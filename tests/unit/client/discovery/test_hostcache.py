@@ -1,7 +1,5 @@
 """The addresses of hosts while the resolver works, fails and hangs."""
 
-from __future__ import annotations
-
 import socket
 from ipaddress import ip_address
 from typing import Any, cast

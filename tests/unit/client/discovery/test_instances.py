@@ -1,7 +1,5 @@
 """The layout of services in keys."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.clientside.memorycluster import MemoryClusterCase

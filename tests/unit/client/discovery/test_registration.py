@@ -1,7 +1,5 @@
 """Registrations with checks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

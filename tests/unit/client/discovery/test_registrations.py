@@ -1,7 +1,5 @@
 """Instances with reports and maintenance, alone and many with one lease."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 from itertools import count

@@ -1,7 +1,5 @@
 """How instances are doing, from the keys below the two prefixes."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from random import Random

@@ -1,7 +1,5 @@
 """Keys with a TTL leave no leases behind, and touch no lease that is not theirs."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reading ranges of any size with the public client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.support.clientside.memorycluster import MemoryClusterCase

@@ -1,7 +1,5 @@
 """Snapshots end with their digest, which the client checks."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import AsyncIterator
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Times of revisions for programs."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 from tests.support.clientside.memorycluster import MemoryClusterCase

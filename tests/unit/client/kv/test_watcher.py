@@ -1,7 +1,5 @@
 """Watches of a client whose connections fail."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """A mirror of typed settings only ever has a valid object."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, make_dataclass
 from typing import Any, assert_type
 

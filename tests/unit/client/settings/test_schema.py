@@ -1,7 +1,5 @@
 """Stored keys become a dataclass or a pydantic model, or an error that names them."""
 
-from __future__ import annotations
-
 from cProfile import Profile
 from dataclasses import InitVar, dataclass, field, make_dataclass
 from datetime import date, timedelta

@@ -1,7 +1,5 @@
 """A client learns the other members, and fails over to them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

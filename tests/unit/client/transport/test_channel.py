@@ -1,7 +1,5 @@
 """Calls to a cluster whose servers fail, hang, stop, or want to know who is calling."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 

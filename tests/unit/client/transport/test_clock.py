@@ -1,7 +1,5 @@
 """The client's timers on a real reactor whose system clock is set."""
 
-from __future__ import annotations
-
 import time
 from threading import Timer
 

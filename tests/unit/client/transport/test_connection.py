@@ -1,7 +1,5 @@
 """Tests of the Twisted gRPC client with a real client port, connected in memory."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred

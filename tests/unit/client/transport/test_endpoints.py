@@ -1,7 +1,5 @@
 """Addresses of servers, and what a user reads when one cannot be reached."""
 
-from __future__ import annotations
-
 import ssl
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """Calls to all servers of a cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred

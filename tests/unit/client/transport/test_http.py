@@ -1,7 +1,5 @@
 """HTTP/1.1 requests: responses, time limits, kept connections, and which certificates are accepted."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import warnings

@@ -1,7 +1,5 @@
 """Clients that lose a member together do not all return together."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """A channel leaves a slow server for one that is clearly faster, and otherwise stays where it is."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.internet.task import LoopingCall, deferLater

@@ -1,7 +1,5 @@
 """A channel finds a server that responds, however many others are dead and however short its timeout is."""
 
-from __future__ import annotations
-
 from itertools import product
 
 from twisted.internet.defer import Deferred

@@ -3,8 +3,6 @@
 The error for a denied request names its keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

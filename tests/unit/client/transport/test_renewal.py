@@ -1,7 +1,5 @@
 """A client renews its certificate, and changes to new connections."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """A connection that stays silent is given up, so that work resumes soon after an outage."""
 
-from __future__ import annotations
-
 from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client.client import Client
 from twistedkv.errors import KVError

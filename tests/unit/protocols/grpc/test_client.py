@@ -1,7 +1,5 @@
 """Tests of the gRPC client with the ``h2`` library as a server, and with our own server."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import h2.config

@@ -1,7 +1,5 @@
 """Bursts on one connection: requests wait at the client, responses wait to be built, and small calls get past both."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import product
 from random import Random

@@ -1,7 +1,5 @@
 """gRPC's encoding of messages, timeouts and status texts."""
 
-from __future__ import annotations
-
 import gzip
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Plain HTTP over HTTP/2, with the h2 library as client, gives the same responses as HTTP/1.1."""
 
-from __future__ import annotations
-
 import json
 
 import h2.config

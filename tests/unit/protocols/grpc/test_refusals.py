@@ -1,7 +1,5 @@
 """The statuses with which a server refuses gRPC requests."""
 
-from __future__ import annotations
-
 import gzip
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The server side of a gRPC connection, with the ``h2`` library as client."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """How gRPC calls and their connections end."""
 
-from __future__ import annotations
-
 from math import inf
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """HTTP/1.1 between members."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

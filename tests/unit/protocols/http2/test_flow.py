@@ -1,7 +1,5 @@
 """Flow control and back-pressure of a gRPC server, with the ``h2`` library as its client."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.protocols.grpcpeers import (

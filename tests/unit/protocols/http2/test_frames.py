@@ -1,7 +1,5 @@
 """HTTP/2 frames: the ``hyperframe`` library can read ours, and malformed payloads are refused."""
 
-from __future__ import annotations
-
 from hyperframe.frame import (
     ContinuationFrame,
     Frame,

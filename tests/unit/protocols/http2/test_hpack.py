@@ -1,7 +1,5 @@
 """HPACK in both directions with the ``hpack`` library, and malformed blocks."""
 
-from __future__ import annotations
-
 from hpack import Decoder, Encoder
 from hpack.hpack import HeaderTuple, NeverIndexedHeaderTuple
 from hpack.huffman import HuffmanEncoder

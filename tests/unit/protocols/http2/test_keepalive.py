@@ -1,7 +1,5 @@
 """Keepalive of the gRPC server with a fake clock; comments give the behaviour of etcd 3.5.1."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from math import inf
 

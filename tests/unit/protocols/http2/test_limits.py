@@ -1,7 +1,5 @@
 """Each limit of a connection is exceeded once, with the ``h2`` library as client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """HTTP/2 according to RFC 9113: which frames are allowed in which state, and the errors for others."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.protocols.grpcpeers import LATER, PEER, PUT, WATCH, H2Client, framed, put_bytes

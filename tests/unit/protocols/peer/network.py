@@ -1,7 +1,5 @@
 """Two members on a simulated network, and messages for them."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.peernet import Network

@@ -1,7 +1,5 @@
 """Statistics of appends: number, size and duration."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from tests.unit.protocols.peer.network import HEARTBEAT, NetworkCase, append

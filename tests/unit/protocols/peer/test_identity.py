@@ -1,7 +1,5 @@
 """The header fields by which members identify themselves."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from twisted.trial.unittest import SynchronousTestCase

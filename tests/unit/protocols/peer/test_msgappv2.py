@@ -1,7 +1,5 @@
 """The two streams between members: recordings from etcd, random splits, and malformed data."""
 
-from __future__ import annotations
-
 import struct
 
 from hypothesis import given, settings

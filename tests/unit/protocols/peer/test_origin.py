@@ -1,7 +1,5 @@
 """The addresses from which a peer may connect with its certificate."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Requests to the peer port outside of Raft: members, versions, clocks, and bad input."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """Members that exchange messages over a simulated network."""
 
-from __future__ import annotations
-
 import ssl
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Proposals are sent on the append stream, so that other messages do not wait behind them."""
 
-from __future__ import annotations
-
 from tests.unit.protocols.peer.network import APPEND, NetworkCase, append
 from twistedkv.protocols.peer.identity import PeerIdentity
 from twistedkv.protocols.peer.msgappv2 import StreamKind

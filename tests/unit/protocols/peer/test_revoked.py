@@ -1,7 +1,5 @@
 """How a member whose peer key is revoked learns that it was removed, over real TLS in memory."""
 
-from __future__ import annotations
-
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 

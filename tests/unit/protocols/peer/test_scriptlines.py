@@ -1,7 +1,5 @@
 """The words of etcd that the scripts of container images search for in the log."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

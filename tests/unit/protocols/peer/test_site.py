@@ -1,7 +1,5 @@
 """The peer port over real sockets: what a sender still receives when one side closes early."""
 
-from __future__ import annotations
-
 import socket
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Connections that a poller reads, on real sockets."""
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

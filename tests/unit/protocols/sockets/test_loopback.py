@@ -1,7 +1,5 @@
 """Connections inside the process."""
 
-from __future__ import annotations
-
 from twisted.internet.error import ConnectionRefusedError
 from twisted.internet.interfaces import IProtocol
 from twisted.internet.task import Clock

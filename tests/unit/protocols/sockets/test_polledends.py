@@ -1,7 +1,5 @@
 """How connections end that a poller reads, with real sockets."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

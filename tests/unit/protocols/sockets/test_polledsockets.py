@@ -1,7 +1,5 @@
 """Connections read by a poller, with real sockets, in plaintext and TLS."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 from twisted.internet.protocol import ClientFactory

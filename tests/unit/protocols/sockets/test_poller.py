@@ -1,7 +1,5 @@
 """The poller on its own, with socket pairs."""
 
-from __future__ import annotations
-
 import os
 import select
 import socket

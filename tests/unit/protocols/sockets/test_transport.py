@@ -1,7 +1,5 @@
 """The transport that writes immediately, with Twisted's buffering and a socket that can be full."""
 
-from __future__ import annotations
-
 from twisted.internet.testing import MemoryReactorClock, StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """HTTP/1.1 connections: which responses are written together, and requests that arrive in pieces."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, nullcontext

@@ -1,7 +1,5 @@
 """Settings for both ends of a TLS connection."""
 
-from __future__ import annotations
-
 from twistedkv.app.pki.files.directory import CertificateFiles
 from twistedkv.protocols.tls.contexts import TLSConfig
 

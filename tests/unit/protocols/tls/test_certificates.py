@@ -1,7 +1,5 @@
 """Rules for certificates with a valid signature: names and revocation."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from ssl import TLSVersion

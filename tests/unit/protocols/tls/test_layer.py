@@ -1,7 +1,5 @@
 """TLS over a simulated network: handshakes, errors, timeouts, changed certificates and closing."""
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Which certificates a listener takes for those of workloads, over real TLS in memory."""
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import ssl

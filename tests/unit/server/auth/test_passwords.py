@@ -1,7 +1,5 @@
 """Hashing and checking passwords of the v2 API."""
 
-from __future__ import annotations
-
 import os
 from queue import Queue
 from threading import get_native_id

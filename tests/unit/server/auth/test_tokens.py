@@ -1,7 +1,5 @@
 """Tokens of users who have logged in."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from time import time  # noqa: TID251 - PyJWT compares with the system's clock

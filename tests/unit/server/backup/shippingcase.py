@@ -1,7 +1,5 @@
 """The base class for tests of members with a simulated clock that ship their changes to a directory."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A location in memory, and the backup tasks of a member in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from tests.support.members.station import HeldWorker, Station

@@ -1,7 +1,5 @@
 """Files in a directory of backups."""
 
-from __future__ import annotations
-
 import errno
 import gzip
 import os

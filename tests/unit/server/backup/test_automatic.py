@@ -1,7 +1,5 @@
 """Automatic backups by members with a simulated clock."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

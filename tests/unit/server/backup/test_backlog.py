@@ -1,7 +1,5 @@
 """The entries that wait to be shipped."""
 
-from __future__ import annotations
-
 import contextlib  # trial gives a meaning to a name "suppress" in a test module
 from random import Random
 

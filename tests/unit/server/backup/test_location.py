@@ -1,7 +1,5 @@
 """What the name in a command means."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

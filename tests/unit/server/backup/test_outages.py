@@ -1,7 +1,5 @@
 """What can be restored after the location of the backups was away, or hung."""
 
-from __future__ import annotations
-
 from tests.support.selection import slow
 from tests.unit.server.backup.shippingcase import ShippingCase
 from twistedkv.server.backup import backlog, shipper

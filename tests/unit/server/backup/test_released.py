@@ -5,8 +5,6 @@ applied a put and a login, and then set the key ``a`` to each of :data:`VALUES`.
 the next process shipped that one without an exact time.
 """
 
-from __future__ import annotations
-
 import gzip
 import tarfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which state a request means, in places with several series and with times from wrong clocks."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

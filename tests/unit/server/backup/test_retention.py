@@ -1,7 +1,5 @@
 """What ``--backup-keep`` keeps if a clock is wrong."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.server.backup.support import MemoryBackupStore

@@ -1,7 +1,5 @@
 """What boto3 makes of AWS's variables, and of answers that the real server in the system tests does not give."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from http.server import BaseHTTPRequestHandler, HTTPServer

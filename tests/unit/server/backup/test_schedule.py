@@ -1,7 +1,5 @@
 """When a backup is due, and whose turn it is."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.server.backup.names import Backup, BaseSnapshot

@@ -1,7 +1,5 @@
 """Members with a simulated clock ship their changes, and ``snapshot restore`` returns to any moment."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import re

@@ -1,7 +1,5 @@
 """The task that keeps the CA and the revocations in the location of the backups."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.members.wires import WiredCase

@@ -1,7 +1,5 @@
 """Logs of membership changes, for tests of ``--force-new-cluster``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from twistedkv.errors import KVError

@@ -1,7 +1,5 @@
 """DNS discovery of the members of a new cluster, with a real name server on a loopback port."""
 
-from __future__ import annotations
-
 import socket
 from functools import partial
 from pathlib import Path

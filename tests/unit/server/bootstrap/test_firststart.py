@@ -1,7 +1,5 @@
 """The first start of a member: queries to other members, the new log, and reasons to refuse the start."""
 
-from __future__ import annotations
-
 import errno
 import json
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Founding, joining and forcing a cluster: what follows from the options, the answers of members, and the log."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any

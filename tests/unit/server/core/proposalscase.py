@@ -1,7 +1,5 @@
 """A proposal queue with a Raft node, whose messages the test provides."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.internet.task import Clock

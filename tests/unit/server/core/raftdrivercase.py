@@ -1,7 +1,5 @@
 """A base class for tests that send a member single Raft messages."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

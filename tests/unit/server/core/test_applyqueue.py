@@ -1,7 +1,5 @@
 """The apply queue: committed entries are applied in order and once, and may have to wait for the database."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Proposals that other members forward to one that does not lead any more, or not yet again."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.support.members.wires import learner

@@ -1,7 +1,5 @@
 """Installing a snapshot: its steps, errors between them, and completing it after a crash."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

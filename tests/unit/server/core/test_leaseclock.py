@@ -1,7 +1,5 @@
 """The leader's lease clock, with a fake clock."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.python.failure import Failure

@@ -1,7 +1,5 @@
 """Which requests are proposed again after a change of leader, and when."""
 
-from __future__ import annotations
-
 from tests.support.members.station import RecordedResult
 from tests.support.members.wires import learner
 from tests.unit.server.core.proposalscase import OTHER, THIRD, TIMEOUT_S, ProposalsCase, put

@@ -1,7 +1,5 @@
 """Proposals: batches, timeouts, and lost requests after a change of leader."""
 
-from __future__ import annotations
-
 from tests.support.members.station import RecordedResult
 from tests.unit.server.core.proposalscase import ELECTION_S, OTHER, THIRD, TIMEOUT_S, ProposalsCase, put
 from twistedkv.errors import (

@@ -1,7 +1,5 @@
 """The drive loop of a member without real peers: what waits for the disk, and what does not."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 
 from tests.support.members.nopeers import NoPeers

@@ -1,7 +1,5 @@
 """The memory of reads: who gets it, in which order, and who loses it."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.internet.task import Clock

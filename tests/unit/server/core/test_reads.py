@@ -1,7 +1,5 @@
 """Linearizable reads: rounds, indexes, timeouts and changes of leader."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from random import Random
 

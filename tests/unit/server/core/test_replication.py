@@ -1,7 +1,5 @@
 """Exchanging messages with other members, tested on one of three members without real peers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

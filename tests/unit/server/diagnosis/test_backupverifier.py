@@ -1,7 +1,5 @@
 """When a member runs a test restore, and which result its callers get."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.internet.defer import CancelledError, Deferred

@@ -1,7 +1,5 @@
 """bbolt files: round trips, the structure of the pages, and detection of damage."""
 
-from __future__ import annotations
-
 import contextlib  # trial gives a meaning to the name "suppress" in a test module
 import struct
 from collections.abc import Mapping

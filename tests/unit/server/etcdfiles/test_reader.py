@@ -1,7 +1,5 @@
 """Reading another member's snapshot: conversion and checks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

@@ -1,7 +1,5 @@
 """What is found out about a saved snapshot."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -1,7 +1,5 @@
 """Reading etcd's write-ahead log."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import google_crc32c

@@ -1,7 +1,5 @@
 """Copies of the state are consistent, even with concurrent writes."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """Damage that the check of a database must find in every SQL database."""
 
-from __future__ import annotations
-
 from sqlalchemy import create_engine
 from twisted.trial.unittest import SynchronousTestCase
 

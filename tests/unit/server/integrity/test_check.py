@@ -1,7 +1,5 @@
 """The check of a database finds each kind of damage, and nothing else."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from hashlib import sha256

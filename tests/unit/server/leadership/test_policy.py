@@ -1,7 +1,5 @@
 """The choice of a leader, the measurement of round trips, and the waits. The simulation tests them together."""
 
-from __future__ import annotations
-
 from math import inf
 
 from twisted.trial.unittest import SynchronousTestCase

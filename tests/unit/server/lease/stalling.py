@@ -1,7 +1,5 @@
 """Makes a member fall behind with applying its log."""
 
-from __future__ import annotations
-
 from tests.support.members.membercase import PlayedCase
 from tests.support.members.station import HeldWorker
 from twistedkv.pb.rpc_pb2 import PutRequest

@@ -1,7 +1,5 @@
 """Renewals and TTL queries that a member forwards to the leader."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError, Deferred
 
 from tests.support.members.askedpeers import Asked

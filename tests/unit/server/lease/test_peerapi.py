@@ -1,7 +1,5 @@
 """The leader's responses to lease requests from other members."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 
 from tests.support.members.membercase import PlayedCase, started

@@ -1,7 +1,5 @@
 """The leader's lessor: it must be sure to lead, and have applied all committed entries."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

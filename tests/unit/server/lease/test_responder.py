@@ -1,7 +1,5 @@
 """The leader's answers to batches of lease queries."""
 
-from __future__ import annotations
-
 from tests.support.members.membercase import PlayedCase, started
 from tests.unit.server.lease.stalling import stall_applying
 from twistedkv.pb.lease_pb2 import LeaseAnswer, LeaseAnswers, LeaseQueries, LeaseQuery

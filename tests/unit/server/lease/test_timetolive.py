@@ -1,7 +1,5 @@
 """The answer to LeaseTimeToLive, encoded in slices."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.pb.lease_pb2 import LeaseInternalResponse

@@ -1,7 +1,5 @@
 """A member that is started with other peer URLs than the cluster has for it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """Requests to the peer port that are not for Raft, answered like etcd 3.5."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from twisted.internet.defer import Deferred, succeed

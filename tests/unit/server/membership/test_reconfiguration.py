@@ -1,7 +1,5 @@
 """Membership changes: the strict check, the log entries, and promotions forwarded to the leader."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

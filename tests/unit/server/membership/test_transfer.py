@@ -1,7 +1,5 @@
 """Leadership transfers."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError, Deferred
 
 from tests.support.members.membercase import PlayedCase, learner, started

@@ -1,7 +1,5 @@
 """Reads the text that a member serves to Prometheus."""
 
-from __future__ import annotations
-
 from prometheus_client.parser import text_string_to_metric_families
 
 from twistedkv.server.metrics.metrics import Metrics

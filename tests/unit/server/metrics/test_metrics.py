@@ -1,7 +1,5 @@
 """Metrics and their text format for Prometheus."""
 
-from __future__ import annotations
-
 from prometheus_client import CollectorRegistry, Counter
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Metrics of connections to other members."""
 
-from __future__ import annotations
-
 from prometheus_client.parser import text_string_to_metric_families
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Statistics of appends: rates, counts and latencies."""
 
-from __future__ import annotations
-
 from statistics import fmean, pstdev
 
 from hypothesis import given

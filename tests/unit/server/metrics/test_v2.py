@@ -1,7 +1,5 @@
 """Prometheus metrics of the v2 store."""
 
-from __future__ import annotations
-
 import contextlib  # the name suppress means something to trial
 
 from prometheus_client import CollectorRegistry

@@ -1,7 +1,5 @@
 """Writing the state to the database, and messages in the log when a member stops without a working one."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.python.failure import Failure

@@ -1,7 +1,5 @@
 """The quota, with a database size set by the test."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.logger import capturedLogs, formatEvent

@@ -1,7 +1,5 @@
 """A member whose database stores less than ``--max-request-bytes`` allows."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings

@@ -1,7 +1,5 @@
 """Deleting compacted rows, on a simulated clock."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

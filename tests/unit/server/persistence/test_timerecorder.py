@@ -1,7 +1,5 @@
 """Which times a member records for its revisions."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.server.persistence.timerecorder import TimeRecorder

@@ -1,7 +1,5 @@
 """Truncating the log in memory and on disk."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.internet.defer import CancelledError, Deferred

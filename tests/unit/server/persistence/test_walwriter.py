@@ -1,7 +1,5 @@
 """A log on a server: the member acts only while it is certain that no other process has taken over the log."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tests.support.members.membercase import MemberCase

@@ -1,7 +1,5 @@
 """The storage thread: calls run in order on the thread, results arrive on the reactor's thread."""
 
-from __future__ import annotations
-
 from queue import Empty
 from threading import Event, current_thread, get_ident
 from weakref import ref

@@ -1,7 +1,5 @@
 """Asynchronous writes to the database: within a second, in order, once, and without loss."""
 
-from __future__ import annotations
-
 from collections import UserDict
 
 from twisted.internet.defer import CancelledError, Deferred

@@ -1,7 +1,5 @@
 """A follower that catches up while clients keep writing needs only one snapshot."""
 
-from __future__ import annotations
-
 from tests.support.members.station import HeldWorker
 from tests.support.members.wires import WiredCase
 from tests.support.selection import slow

@@ -1,7 +1,5 @@
 """Members that need a snapshot, with interrupted, damaged and delayed transfers and crashes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.members.station import HeldWorker, RefusingMemory, Station

@@ -1,7 +1,5 @@
 """A snapshot from one member to another, after which the log continues."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

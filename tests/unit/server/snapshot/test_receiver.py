@@ -1,7 +1,5 @@
 """Receiving snapshots: files are written, checked, reported and deleted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.internet.defer import Deferred

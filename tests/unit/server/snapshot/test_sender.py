@@ -1,7 +1,5 @@
 """Sending snapshots: copies are made one at a time, and the log is kept for the receiver."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any

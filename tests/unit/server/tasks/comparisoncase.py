@@ -1,7 +1,5 @@
 """A base class for tests of the checks that compare the data of members."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

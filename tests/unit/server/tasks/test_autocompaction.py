@@ -1,7 +1,5 @@
 """Automatic compaction, on a simulated clock."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from twisted.internet.defer import Deferred, fail, succeed

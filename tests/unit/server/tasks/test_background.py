@@ -1,7 +1,5 @@
 """The background tasks of a member, as services."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError, Deferred
 
 from tests.support.members.membercase import PlayedCase, started

@@ -1,7 +1,5 @@
 """The cluster version and the feature level."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings

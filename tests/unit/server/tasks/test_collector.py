@@ -1,7 +1,5 @@
 """Metrics that are read from the member."""
 
-from __future__ import annotations
-
 import platform
 
 import twistedkv

@@ -1,7 +1,5 @@
 """``--feature-gates=CompactHashCheck=true``: comparing the members' compaction hashes."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.members.askedpeers import Asked

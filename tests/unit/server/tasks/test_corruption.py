@@ -1,7 +1,5 @@
 """Corruption checks: comparing the data of members."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A member in memory changes its encryption key."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Members of different releases in one cluster."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.members.station import Station

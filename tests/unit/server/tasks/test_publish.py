@@ -1,7 +1,5 @@
 """Publishing a member's name and URLs before it serves clients."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import globalLogPublisher
 

@@ -1,7 +1,5 @@
 """The times of revisions after a clock was wrong."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.wires import WiredCase

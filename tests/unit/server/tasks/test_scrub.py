@@ -1,7 +1,5 @@
 """The background scan of the database."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Compaction at a share of the quota, with members on a simulated clock."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.members.station import RecordedResult, RefusingMemory

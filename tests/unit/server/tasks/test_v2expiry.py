@@ -1,7 +1,5 @@
 """Expiry of v2 keys by the leader's clock."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from twisted.internet.task import Clock

@@ -1,7 +1,5 @@
 """The release of etcd that a member reports."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.askedpeers import AskedPeers

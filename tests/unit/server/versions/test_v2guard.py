@@ -3,8 +3,6 @@
 The member that says it is one is ours: what matters is what it is sent, which is in its log and in its state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from twisted.internet.defer import Deferred

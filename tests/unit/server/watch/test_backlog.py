@@ -1,7 +1,5 @@
 """The events that wait for all clients which do not read, and rows that watches miss."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember

@@ -1,7 +1,5 @@
 """A client with many watches has a feed of its own, and delays no other client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from twisted.trial.unittest import SynchronousTestCase

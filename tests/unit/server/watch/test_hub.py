@@ -1,7 +1,5 @@
 """How the hub delivers changes to watches that are behind, and to observers inside the member."""
 
-from __future__ import annotations
-
 from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Watches compared with a model of all changes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from math import inf

@@ -1,7 +1,5 @@
 """Watches across a snapshot: the state is replaced by another member's, and no change is missed."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.watchworld import StreamCall, WatchWorld, create, events_of

@@ -1,7 +1,5 @@
 """No turn does more than a slice of work on watches, and the database is asked no more than the answers need."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """The watches of a client stream, rule by rule: creating, cancelling, responses and progress notices."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.watchworld import NODELETE, NOPUT, WatchWorld, create, events_of

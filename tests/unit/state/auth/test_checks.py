@@ -1,7 +1,5 @@
 """Which permissions each kind of request needs. A user may READ r*, WRITE w*, and READWRITE x*."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.errors import OldAuthRevisionError, PermissionDeniedError, UserEmptyError

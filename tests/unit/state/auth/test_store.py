@@ -1,7 +1,5 @@
 """Users, roles and the entries that change them; texts and rules are etcd's."""
 
-from __future__ import annotations
-
 import base64
 
 from google.protobuf.message import Message

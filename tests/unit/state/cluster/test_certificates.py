@@ -1,7 +1,5 @@
 """The registry of certificates, as part of the state."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.state.appliers import new_applier

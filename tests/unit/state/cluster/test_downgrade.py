@@ -1,7 +1,5 @@
 """Checks for cluster downgrades."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.errors import (

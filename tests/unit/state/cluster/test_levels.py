@@ -1,7 +1,5 @@
 """The feature level, as entries of the log raise it."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.storage.steps import finished

@@ -1,7 +1,5 @@
 """Members: etcd's ids and records, and membership changes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hypothesis import given

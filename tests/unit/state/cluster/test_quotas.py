@@ -1,7 +1,5 @@
 """Quotas and the owners of leases, as entries of the log change them."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.storage.steps import finished

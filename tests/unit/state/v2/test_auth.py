@@ -1,7 +1,5 @@
 """Users, roles and permissions of the v2 API: changes, checks and JSON."""
 
-from __future__ import annotations
-
 import json
 from http import HTTPStatus
 

@@ -1,7 +1,5 @@
 """The cluster's own nodes: created in the same steps as in etcd, and read back."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.v2.trees import new_store

@@ -1,7 +1,5 @@
 """Errors of the v2 API: codes, texts and HTTP statuses."""
 
-from __future__ import annotations
-
 import pickle
 
 from twisted.trial.unittest import SynchronousTestCase

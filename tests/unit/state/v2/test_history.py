@@ -1,7 +1,5 @@
 """The limits of the v2 store's history and watchers: in memory, in the database, and in snapshots."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 

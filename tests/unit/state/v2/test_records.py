@@ -1,7 +1,5 @@
 """The v2 store's records in the database: the store can be loaded as it was."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Log entries in the formats of etcd 3.5 and 3.6 give the same members and versions."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

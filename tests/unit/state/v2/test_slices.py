@@ -1,7 +1,5 @@
 """Work on the v2 store that is done in slices: listings, large removals, and events for many watchers."""
 
-from __future__ import annotations
-
 import contextlib
 from random import Random
 

@@ -1,7 +1,5 @@
 """The v2 store as JSON: writing it, and reading what other members write."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 from typing import Any

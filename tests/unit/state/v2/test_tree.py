@@ -1,7 +1,5 @@
 """The tree of the v2 API: the effect and the errors of each request."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.support.v2.treecase import NOON_NS, SECOND_NS, DirectoryCase

@@ -1,7 +1,5 @@
 """Loading a tree from its nodes, and trees of extreme size."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

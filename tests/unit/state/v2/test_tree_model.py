@@ -1,7 +1,5 @@
 """The tree of the v2 API compared with a model."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Watchers of the v2 store: future events, and past ones from the history."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from twisted.trial.unittest import SynchronousTestCase

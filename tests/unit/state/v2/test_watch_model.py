@@ -1,7 +1,5 @@
 """Watchers of the v2 store compared with a model."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

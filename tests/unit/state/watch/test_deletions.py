@@ -1,7 +1,5 @@
 """Large deletes are matched with watches in runs of keys."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

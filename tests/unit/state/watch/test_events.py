@@ -1,7 +1,5 @@
 """The encoding of watch responses, checked with protobuf's parser."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.pb.encode import HeaderEncoder

@@ -1,7 +1,5 @@
 """Which watches get which changes."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.scheduling.slices import SLICE, SliceSize, at_once

@@ -1,7 +1,5 @@
 """The range index compared with a linear search."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The changes in memory: pending ones, and the recent history."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.scheduling.slices import SliceSize

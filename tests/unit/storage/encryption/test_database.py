@@ -1,7 +1,5 @@
 """A backend with encryption keeps the contract, hides its values, and changes its key."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from inspect import signature

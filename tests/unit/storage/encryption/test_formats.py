@@ -1,7 +1,5 @@
 """Keys, sealed values, the log, backups and temporary files."""
 
-from __future__ import annotations
-
 import os
 from contextlib import closing
 from pathlib import Path

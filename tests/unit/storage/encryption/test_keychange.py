@@ -1,7 +1,5 @@
 """Changes of the key while the database fails, is replaced, and loses its last transactions."""
 
-from __future__ import annotations
-
 import contextlib  # trial would take a name "suppress" for its list of warnings
 from collections.abc import Iterable
 from random import Random

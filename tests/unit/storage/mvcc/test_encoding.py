@@ -1,7 +1,5 @@
 """Rows that are encoded in bulk have the same bytes as protobuf's."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from itertools import product

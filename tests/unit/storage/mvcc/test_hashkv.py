@@ -1,7 +1,5 @@
 """HashKV is computed in steps of a limited size."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.storage.backend import Batch, RevisionRow, pack

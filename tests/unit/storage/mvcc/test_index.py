@@ -1,7 +1,5 @@
 """The key index compared with a plain dictionary."""
 
-from __future__ import annotations
-
 import gc
 from random import Random
 

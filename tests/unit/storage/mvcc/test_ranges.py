@@ -1,7 +1,5 @@
 """Reading ranges at old revisions from a database."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

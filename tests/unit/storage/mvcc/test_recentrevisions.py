@@ -1,7 +1,5 @@
 """Recent revisions are derived from the index and the deleted keys."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from typing import Any

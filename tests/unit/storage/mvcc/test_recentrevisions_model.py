@@ -1,7 +1,5 @@
 """Reads of old revisions in SQLite, while all kinds of changes happen between their slices."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 

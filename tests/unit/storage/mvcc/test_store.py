@@ -1,7 +1,5 @@
 """The store: each rule on its own."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """The store compared with a simple model, by random requests."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import given

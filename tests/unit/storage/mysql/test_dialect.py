@@ -1,7 +1,5 @@
 """What the errors of the server mean."""
 
-from __future__ import annotations
-
 from pymysql import OperationalError
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Logging in to a server that asks for the password in clear text, as those of clouds do."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import socket

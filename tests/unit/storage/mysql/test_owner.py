@@ -1,7 +1,5 @@
 """The heartbeat of the process that owns a database in a Galera cluster."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.storage.mysql import owner

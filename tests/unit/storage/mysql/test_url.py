@@ -1,7 +1,5 @@
 """MySQL's URLs, and what the member makes of a server's settings."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 

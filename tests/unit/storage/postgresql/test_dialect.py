@@ -1,7 +1,5 @@
 """PostgreSQL's statements and errors, as far as they can be tested without a server."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

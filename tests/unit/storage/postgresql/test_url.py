@@ -1,7 +1,5 @@
 """The URL of a PostgreSQL database means the same as for psql."""
 
-from __future__ import annotations
-
 import string
 from urllib.parse import quote
 

@@ -1,7 +1,5 @@
 """The SQL backend passes the contract on SQLite, and behaves like the reference."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from itertools import count

@@ -1,7 +1,5 @@
 """Tables from different moments in SQLite."""
 
-from __future__ import annotations
-
 from tests.support.members.repair import RepairCase
 from tests.support.selection import slow
 from tests.support.storage.databases import OnSQLite

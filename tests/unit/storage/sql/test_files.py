@@ -1,7 +1,5 @@
 """The files of an SQLite database: what happens to them while it is open, failed reads, and moves through a crash."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

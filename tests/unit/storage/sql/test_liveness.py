@@ -1,7 +1,5 @@
 """When a call to a database server is given up."""
 
-from __future__ import annotations
-
 import gc
 import socket
 import weakref

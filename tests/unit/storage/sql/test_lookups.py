@@ -1,7 +1,5 @@
 """Small reads of old revisions in SQLite."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.storage.databases import OnSQLite

@@ -1,7 +1,5 @@
 """The command that prints a database's password."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -1,7 +1,5 @@
 """The portable defaults of a dialect, and what the contract says about the mistakes that a plugin can make."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager

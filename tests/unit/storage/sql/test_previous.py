@@ -1,7 +1,5 @@
 """The query for previous rows in SQLite."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.storage.databases import OnSQLite

@@ -1,7 +1,5 @@
 """Which of several database servers a process uses, with the answers of the servers given by the test."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from threading import Event

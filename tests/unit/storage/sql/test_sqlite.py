@@ -1,7 +1,5 @@
 """What is specific to SQLite."""
 
-from __future__ import annotations
-
 import errno
 import mmap
 import shutil

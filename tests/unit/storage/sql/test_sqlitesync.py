@@ -1,7 +1,5 @@
 """SQLite on a disk that fails a sync."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

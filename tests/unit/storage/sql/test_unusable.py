@@ -1,7 +1,5 @@
 """Files that are not, or no longer, a database that the member can write. The error says what to do."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

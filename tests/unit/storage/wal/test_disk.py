@@ -1,7 +1,5 @@
 """The write-ahead log on disks that are full, broken or not synced."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The write-ahead log: acknowledged entries survive, and damage is detected."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Segments whose checksums are right, but whose content no member writes. test_files.py has damage by the disk."""
 
-from __future__ import annotations
-
 from zlib import crc32
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Decides who may use the routes of Consul's API that act with the agent's own permissions."""
 
-from __future__ import annotations
-
 from hmac import compare_digest
 from http import HTTPStatus
 from urllib.parse import parse_qs

@@ -1,7 +1,5 @@
 """Runs changes concurrently unless they concern the same thing, so that none waits for unrelated round trips."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Hashable, Set
 from typing import Any, TypeVar
 

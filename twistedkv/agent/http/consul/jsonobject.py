@@ -1,7 +1,5 @@
 """Reads JSON objects as Consul does: names ignore case and underscores, and ``null`` is the same as no value."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, TypeVar
 

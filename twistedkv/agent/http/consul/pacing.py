@@ -1,7 +1,5 @@
 """Passes a burst of requests on to the cluster as fast as it responds, so that they do not time out in its queues."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar

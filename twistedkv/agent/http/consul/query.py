@@ -3,8 +3,6 @@
 A parameter that would change Consul's answer either works or is refused. Those that Consul does not know are ignored.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

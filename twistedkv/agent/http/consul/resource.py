@@ -1,7 +1,5 @@
 """``/v1/``: the paths, header fields and refusals of Consul's API."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Coroutine, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ Each event has the ID from which a client resumes. That is a revision, or ``REVI
 that revision were sent.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

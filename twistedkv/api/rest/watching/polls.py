@@ -8,8 +8,6 @@ A client with many polls shares nothing with others. Its polls are scheduled as 
 other client.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Streams of server-sent events. Each is a call of the Watch service with one watch."""
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Sequence
 from dataclasses import dataclass

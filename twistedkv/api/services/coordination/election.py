@@ -5,8 +5,6 @@ The value of that key is what the leader has proclaimed.
 Source: etcd ``server/etcdserver/api/v3election/election.go`` and ``client/v3/concurrency/election.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from twisted.internet.defer import CancelledError

@@ -5,8 +5,6 @@ call, with the client's identity, so that the same checks apply. Source: etcd ``
 ``client/v3/concurrency/{session,key}.go``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, TypeAlias

@@ -3,8 +3,6 @@
 Source: etcd ``server/etcdserver/api/v3lock/lock.go`` and ``client/v3/concurrency/mutex.go``.
 """
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError
 
 from twistedkv.api.services.coordination.innercalls import (

@@ -1,7 +1,5 @@
 """Builds a member's certificate management. No other module in this package knows the whole member."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Tracks the certificates with which clients have connected, so that the registry learns which ones are in use."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Final
 

@@ -5,8 +5,6 @@ that its holder gets. The first redemption binds it to the holder's keys. The sa
 response was lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from datetime import timedelta
 from typing import Final

@@ -4,8 +4,6 @@ Each step can be repeated. The keys are saved first, because the cluster accepts
 keys. The file that says that the member has joined is saved last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Makes a member follow the certificate registry: it changes its files, refuses revoked keys, and reports back."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Updates the files in a member's ``pki`` directory to match the certificate registry. All methods block briefly."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """Requests between members: whether they can follow the certificate registry, and for the keys of the CAs."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass

@@ -3,8 +3,6 @@
 It decides *when* things are done, and in which order. ``owncertificates.py`` and ``rotator.py`` do them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Turns certificates into records of the certificate registry and back, and proposes changes of the registry."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import islice
 from operator import attrgetter

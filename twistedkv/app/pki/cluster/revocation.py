@@ -3,8 +3,6 @@
 Nothing here waits for the reconciler once the registry exists, because a step of the reconciler may hang.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass

@@ -15,8 +15,6 @@ renewed although it lacks the new CA. For such programs the old CA cross-signs t
 that have been connected, until an administrator says that they were restarted. No member can see that by itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Sequence
 from datetime import datetime, timedelta
 

@@ -9,8 +9,6 @@ The clock may be wrong, so no decision that locks a client out or deletes a reco
 :mod:`twistedkv.app.pki.files.clock`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

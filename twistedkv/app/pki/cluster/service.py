@@ -5,8 +5,6 @@ an administrator's certificate as well as the root role, because any client can 
 disabled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Which CAs a member trusts and signs with, according to its options, its files and the registry."""
 
-from __future__ import annotations
-
 from cryptography import x509
 
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles

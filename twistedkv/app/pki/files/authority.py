@@ -3,8 +3,6 @@
 While a CA is being replaced, ``ca.crt`` lists both CAs, the old one first, and ``ca.key`` has one or both keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The certificates that a member creates itself, if its options name none."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

@@ -14,8 +14,6 @@ before it is issued. A wrong time is also confirmed if the clock is set further 
 Other members are not asked, because there may be none, and because one bad time server misleads all of them.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from dataclasses import dataclass, replace

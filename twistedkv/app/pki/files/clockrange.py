@@ -1,7 +1,5 @@
 """The time of day as far as it is known, for a machine whose clock may be wrong."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 

@@ -12,8 +12,6 @@ A CA with a path length of 0 cannot do this, and earlier releases have created s
 successor with the same name, but Go does not (``crypto/x509/verify.go``, isValid).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta

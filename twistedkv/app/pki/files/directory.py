@@ -1,7 +1,5 @@
 """The names of the files in a directory of certificates, and how to read them."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache

@@ -3,8 +3,6 @@
 A platform replaces the CAs of workloads, some of them daily. So their limit depends on their lifetime.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass

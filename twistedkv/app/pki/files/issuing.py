@@ -10,8 +10,6 @@ All members of a cluster need the same CA. If its key is to stay in one place, :
 members' certificates there, and :func:`given_certificates` checks them on the members.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from dataclasses import replace

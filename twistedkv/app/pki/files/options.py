@@ -1,7 +1,5 @@
 """What the options of a member say about certificates: TLS settings, files, and whether a cluster can manage them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

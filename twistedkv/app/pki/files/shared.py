@@ -3,8 +3,6 @@
 Otherwise a process with an empty data directory would create another CA, which no client trusts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

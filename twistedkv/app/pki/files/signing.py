@@ -1,7 +1,5 @@
 """Signs certificates, and says when they are due for renewal."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

@@ -4,8 +4,6 @@ A thread waits for the command, because ``spawnProcess`` cannot give it a sessio
 signal handlers that a client must not install.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys

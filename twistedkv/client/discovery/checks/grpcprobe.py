@@ -1,7 +1,5 @@
 """The health check of a gRPC server. Source: grpc/grpc ``doc/health-checking.md``."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 from urllib.parse import unquote
 

@@ -1,7 +1,5 @@
 """The description of a health check, as a program or a user gives it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field

@@ -4,8 +4,6 @@ It uses the protocol of Twisted's ``Agent`` directly, because it chooses the add
 200 checks a second take about 11 % of a core; ``bench/services.py`` allows 20 %.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace

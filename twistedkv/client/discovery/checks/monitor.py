@@ -1,7 +1,5 @@
 """Runs a health check periodically, and keeps its latest status."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The errors of health checks, and the sanitizing of their output."""
 
-from __future__ import annotations
-
 import builtins
 import re
 import socket

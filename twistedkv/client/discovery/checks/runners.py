@@ -1,7 +1,5 @@
 """Runs a check once on a reactor, within the limits that all checks of that reactor share."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import ssl

@@ -1,7 +1,5 @@
 """Parses the URL and the headers of a check. Error messages never include them, because they may hold secrets."""
 
-from __future__ import annotations
-
 import os
 import re
 from base64 import b64decode

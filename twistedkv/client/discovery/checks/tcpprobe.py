@@ -3,8 +3,6 @@
 Each check makes a new connection, because a server that no longer accepts any may still answer on an old one.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import ssl

@@ -1,7 +1,5 @@
 """Timeouts, shared timers and concurrency limits for health checks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from math import inf

@@ -1,7 +1,5 @@
 """The TLS contexts of checks."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from contextlib import suppress

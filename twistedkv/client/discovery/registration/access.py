@@ -1,7 +1,5 @@
 """Finds out which keys of each service the user may read and write."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """Combines the results of a registration's health checks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from itertools import count

@@ -1,7 +1,5 @@
 """Keeps keys registered through outages, for one key or for many."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -4,8 +4,6 @@ Each write is a transaction that compares the key, its report and its maintenanc
 they differ. So a write that is late or repeated does no harm, and none is based on an outdated state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

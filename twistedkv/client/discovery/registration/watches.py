@@ -1,7 +1,5 @@
 """Notices when somebody changes the keys of a registration."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Writes the keys of many registrations with one lease, in few transactions."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reads a file that a page has sent, and gives its keys their names in the open folder."""
 
-from __future__ import annotations
-
 import io
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence

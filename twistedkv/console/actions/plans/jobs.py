@@ -1,7 +1,5 @@
 """Starts, follows, lists and stops jobs. A page that hangs up only stops following."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Makes a plan for a page, within the console's memory, and then previews or applies it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Describes a plan for the page."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Final

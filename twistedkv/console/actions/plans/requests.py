@@ -4,8 +4,6 @@ Each yields its progress while it reads. With ``isPreview``, it ends with the pl
 applies the plan at once, and yields the states of the job.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping
 from dataclasses import replace
 from typing import Any

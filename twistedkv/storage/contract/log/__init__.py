@@ -11,8 +11,6 @@ Other packages can test their own dialect with it::
 The tests do not crash the server, so they cannot show that it has each commit on its disk.
 """
 
-from __future__ import annotations
-
 from twistedkv.storage.contract.log.locks import LockContract
 from twistedkv.storage.contract.log.records import StoredLogContract
 from twistedkv.storage.contract.log.sessions import OwnerContract, SessionContract

@@ -1,7 +1,5 @@
 """The base class of the tests of a log in a database: opening it, and looking at it from another connection."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from time import monotonic, sleep  # noqa: TID251 - the tests poll a real server

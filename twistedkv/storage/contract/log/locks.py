@@ -1,7 +1,5 @@
 """The part of the log's contract about locks: those of the WAL and of the CA exclude other sessions."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor, wait
 from threading import Event
 from typing import Final

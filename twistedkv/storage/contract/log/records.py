@@ -1,7 +1,5 @@
 """The part of the log's contract about durability: what was acknowledged is committed, and is read back unchanged."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from time import time  # noqa: TID251 - the server uses the clock of the system
 

@@ -1,7 +1,5 @@
 """The part of the log's contract about lost sessions: a process reconnects, unless another one has taken over."""
 
-from __future__ import annotations
-
 from sqlalchemy import insert, select
 
 from twistedkv.storage.contract.log.case import WAIT_S, LogCase, entries, persist

@@ -1,7 +1,5 @@
 """The part of the log's contract about standbys: how a standby observes the active process, and takes over from it."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from twistedkv.storage.backend import BackendError, Batch, Bucket

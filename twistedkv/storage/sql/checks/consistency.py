@@ -4,8 +4,6 @@ See :mod:`twistedkv.storage.mvcc.consistency` for the checks that all backends s
 none, because ``bucket_meta`` has the sums of their checksums.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ A database is its main file and its -wal file, which cannot be renamed together.
 its own, and :meth:`SQLiteFiles.finish_move` gives it to the main file, wherever a crash has left that.
 """
 
-from __future__ import annotations
-
 import errno
 import glob
 import os

@@ -1,7 +1,5 @@
 """Verifies records. A hidden record has the sum of each table's checksums, which shows if a record is lost."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from functools import cache

@@ -1,7 +1,5 @@
 """Finds lost rows and index entries, and adds checksums to those that earlier releases have written."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 

@@ -1,7 +1,5 @@
 """Reads what is left of a member's tables on a server, and creates them again, after some have become unusable."""
 
-from __future__ import annotations
-
 from sqlalchemy import Connection, delete, insert, inspect
 from sqlalchemy.exc import SQLAlchemyError
 

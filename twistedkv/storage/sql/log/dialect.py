@@ -18,8 +18,6 @@ has a faster way to commit one row, or to read all         ``wal_writer``, ``wal
 =========================================================  ===================================
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Generator, Sequence
 from enum import Enum, auto

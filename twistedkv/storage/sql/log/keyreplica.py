@@ -8,8 +8,6 @@ compaction at a revision that was not read yet, keys without a row are removed.
 A session sees a single server without interruption. So if it is lost, everything is loaded again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Shows a standby whether another process has locked a member's database."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sqlalchemy import Connection, Engine

@@ -1,7 +1,5 @@
 """Tells the operator when a database server stops waiting for its replicas, and when it waits for them again."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 from twisted.logger import Logger

@@ -1,7 +1,5 @@
 """The rows of ``raft_log``, the table with a member's WAL."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Generator, Iterator
 from contextlib import closing

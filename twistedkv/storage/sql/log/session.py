@@ -12,8 +12,6 @@ A running member sends a statement at least twice a second. If the server receiv
 the session, so that another process can take over from one that was suspended.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import suppress

@@ -8,8 +8,6 @@ All writes are made in the ``WALSession``. After a lost connection, the table is
 acknowledged: rows whose answer was lost are deleted, and rows that the server lost in a failover are written again.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager

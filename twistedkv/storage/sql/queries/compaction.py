@@ -34,8 +34,6 @@ The step runs these statements, which are simplified. The first one returns kept
 A key's outcome is the revision to keep, NULL to drop all its examined rows, or -1 if an entry contradicts its row.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from sqlalchemy import (

@@ -1,7 +1,5 @@
 """The query for :meth:`~twistedkv.storage.lookups.FindsRows.rows_at`: one statement with a term for each key."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 from typing import Any

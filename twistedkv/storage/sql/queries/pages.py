@@ -13,8 +13,6 @@ sqlite3 would wait for the interpreter lock after each of them.
 The *head* of a key is the part that the index has: see :meth:`~twistedkv.storage.sql.dialect.SeekingDialect.parts`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cache, partial

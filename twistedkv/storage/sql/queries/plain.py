@@ -6,8 +6,6 @@ Each class has the methods of its namesake without "Plain". Keys in ``key_revisi
 :meth:`~twistedkv.storage.sql.dialect.Dialect.indexed` gives them.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache

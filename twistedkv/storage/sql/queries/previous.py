@@ -1,7 +1,5 @@
 """The query for :class:`~twistedkv.storage.previous.FindsPrevious`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from sqlalchemy import BigInteger, Connection, bindparam, func, literal_column, not_, or_, select

@@ -1,7 +1,5 @@
 """The queries that read rows with their values, in pages that are limited by bytes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

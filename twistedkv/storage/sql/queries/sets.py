@@ -3,8 +3,6 @@
 Each query is built when it is first needed, because building all would take 20 ms, and most commands need few of them.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 
 from sqlalchemy import Select, select

@@ -1,7 +1,5 @@
 """The queries of the table ``revision_times``, for the methods of :class:`~twistedkv.storage.backend.TimedBackend`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from sqlalchemy import (

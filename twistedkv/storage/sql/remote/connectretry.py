@@ -1,7 +1,5 @@
 """Handles failed attempts to connect to a database server: pauses, and gets a new password."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from time import monotonic

@@ -8,8 +8,6 @@ A call that was given up fails like one whose connection was lost. The server ma
 :mod:`twistedkv.storage.sql.commits` and :mod:`twistedkv.storage.sql.log.table` for why that does no harm.
 """
 
-from __future__ import annotations
-
 import socket
 import weakref
 from collections.abc import Callable

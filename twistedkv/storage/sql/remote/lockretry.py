@@ -3,8 +3,6 @@
 A statement that waits for a whole table holds up the member's session, and every later statement on that table.
 """
 
-from __future__ import annotations
-
 from threading import Event
 from time import monotonic
 from typing import Final

@@ -12,8 +12,6 @@ A server that does not answer is skipped, or there could be no failover. Its sta
 With two primaries, a new process does not pick the longer WAL, because both copies may have acknowledged writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

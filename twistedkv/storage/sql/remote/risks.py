@@ -1,7 +1,5 @@
 """Warns of settings of a database server that put the data at risk."""
 
-from __future__ import annotations
-
 from functools import cache
 
 from twisted.logger import Logger

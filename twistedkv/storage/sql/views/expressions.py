@@ -1,7 +1,5 @@
 """What differs between the views of different databases."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeAlias
 

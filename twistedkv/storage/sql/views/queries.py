@@ -1,7 +1,5 @@
 """The query of each view. Other people's queries depend on their columns: add new ones at the end; keep the others."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any

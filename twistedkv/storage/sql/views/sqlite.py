@@ -1,7 +1,5 @@
 """SQLite's parts of the views."""
 
-from __future__ import annotations
-
 from sqlalchemy import func, literal_column
 from sqlalchemy.dialects.sqlite import dialect
 

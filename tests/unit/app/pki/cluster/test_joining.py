@@ -1,7 +1,5 @@
 """Which invited members ask for a vote, and which of two invitations gets a name."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """How members begin the register, pass the CA's key on, renew their certificates, and replace the CA."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """What a revocation and the deletion of a user shut out, and what the members confirm."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

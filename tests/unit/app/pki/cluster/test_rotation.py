@@ -1,7 +1,5 @@
 """What a new CA means for programs that trust only the old one."""
 
-from __future__ import annotations
-
 import ssl
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """Members with a wrong clock delete no record, shut out no client, and issue nothing that is refused later."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from datetime import timedelta

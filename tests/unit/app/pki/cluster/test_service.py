@@ -1,7 +1,5 @@
 """Who gets which certificate from the members, and who is refused."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cryptography import x509

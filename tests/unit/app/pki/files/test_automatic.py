@@ -1,7 +1,5 @@
 """The certificates that a member creates itself."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from cryptography.x509 import load_pem_x509_certificate

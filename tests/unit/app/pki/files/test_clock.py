@@ -1,7 +1,5 @@
 """A member starts with a wrong clock, and then with the right one."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Warnings about certificates that expire."""
 
-from __future__ import annotations
-
 import datetime
 from pathlib import Path
 

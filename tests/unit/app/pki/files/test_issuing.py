@@ -1,7 +1,5 @@
 """Automatically created certificates."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import ssl

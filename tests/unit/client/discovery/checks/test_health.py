@@ -1,7 +1,5 @@
 """The verdict and the output of a check over time."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial

@@ -1,7 +1,5 @@
 """The parser of responses, and what is shown of them."""
 
-from __future__ import annotations
-
 import contextlib
 import html
 import json

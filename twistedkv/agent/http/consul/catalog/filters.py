@@ -9,8 +9,6 @@
 A comparison holds for a list of objects, such as ``Checks.Status``, if it holds for any of them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

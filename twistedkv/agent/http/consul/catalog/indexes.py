@@ -19,8 +19,6 @@ It does not try to catch up with a revision far beyond the cluster's, as in an i
 is cut off tries until the end of ``wait``, and then returns its own, lower index.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Final, Generic, NamedTuple

@@ -4,8 +4,6 @@ A version changes whenever Consul's index would, even without a change of the li
 instances when the index of ``catalog/services`` changes, although that list has only names and tags.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto

@@ -4,8 +4,6 @@ Each token is rewritten, because ``regex`` gives many of them another meaning. I
 compiles, without a limit, so the size is checked first.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Final

@@ -1,7 +1,5 @@
 """Nodes, instances and checks in the JSON of Consul."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property, lru_cache

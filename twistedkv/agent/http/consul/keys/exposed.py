@@ -8,8 +8,6 @@ As in Consul, the index of a prefix that has had no keys does rise with writes e
 after another, and most are empty. It keeps its first index for them, so they then no longer delay the others.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

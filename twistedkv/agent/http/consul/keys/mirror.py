@@ -1,7 +1,5 @@
 """The agent's copy of the keys with one exposed prefix, with their attributes and locks."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable
 from contextlib import suppress

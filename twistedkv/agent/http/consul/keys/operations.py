@@ -1,7 +1,5 @@
 """Consul's operations on keys, and their effects on a :class:`KeyTable`. Nothing here calls the cluster."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from collections.abc import Callable, Sequence
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """``/v1/kv/`` and ``/v1/txn``: Consul's reads and writes of keys."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Stored keys in memory, and the entries that Consul's clients see in them."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterable, Iterator
 from itertools import islice, takewhile

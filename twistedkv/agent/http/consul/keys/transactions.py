@@ -5,8 +5,6 @@ stored. So the keys are read, the operations are applied to a :class:`Draft`, an
 condition that the keys are unchanged. If they are not, all of that is repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The state of a check that was registered through Consul's API."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import UTC, datetime

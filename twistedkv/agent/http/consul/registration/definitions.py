@@ -3,8 +3,6 @@
 Stored definitions go through the same parser as requests, so neither can make the agent run a command.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64encode

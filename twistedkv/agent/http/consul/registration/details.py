@@ -1,7 +1,5 @@
 """What a client of Consul's API registers beyond an ordinary instance, and expects to read back from any agent."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@
 into the same key if the address is not shared, because release 1.1 knows only that key.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from datetime import UTC, datetime
 from itertools import islice, takewhile

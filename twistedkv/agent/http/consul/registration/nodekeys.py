@@ -1,7 +1,5 @@
 """The keys by which an agent's node and its instances appear in the catalog."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -4,8 +4,6 @@ Consul's agent accepts registrations while its servers are down. Applications re
 once, and some ignore an error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from http import HTTPStatus
 from itertools import count, islice

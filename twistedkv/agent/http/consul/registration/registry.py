@@ -8,8 +8,6 @@ definition is also stored in a key without a lease, and read at the next start:
 - ``consul/agents/NODE/checks/ID`` belongs to the :class:`TTLStore`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

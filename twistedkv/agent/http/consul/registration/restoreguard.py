@@ -11,8 +11,6 @@ So the cluster's history decides. Suppose that the agent has seen ``services/gre
 - If that revision is compacted, it does so only if it has lost its connection since the last check.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The routes below ``/v1/agent/`` with which applications register services and checks."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache

@@ -4,8 +4,6 @@ The key ``consul/agents/NODE/checks/ID`` has a lease that ends with the check's 
 lease and writes nothing, and the deadline does not depend on the clock of any machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """What the kernel reports about the last boot of this machine."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """The definition of a session, as clients send it and as it is stored."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from http import HTTPStatus

@@ -4,8 +4,6 @@ The end of a lease only deletes keys. So an agent then does the rest in one tran
 its index, and starts the lock delay. Until then nobody can acquire the key. Any number of agents may try at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import ceil
 from typing import Final

@@ -6,8 +6,6 @@ ended. After an outage, a new leader gives each lease its whole TTL again.
 The newest leases are renewed every second, so their remaining TTL tells the next process when this one has stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final

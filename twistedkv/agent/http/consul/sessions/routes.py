@@ -1,7 +1,5 @@
 """``/v1/session/``: Consul's routes for sessions."""
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Final
 

@@ -15,8 +15,6 @@ away for more than :data:`MAX_ABSENCE_S`. The cluster measures the absence: if t
 left, the agent was away for 25 s. A new leader restarts all TTLs, so an outage of the cluster does not count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
