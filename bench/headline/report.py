@@ -5,12 +5,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from html import escape
 from statistics import median_low
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from bench.headline.tables import Column, Experiment, Table
 from bench.report import markdown
-
-T = TypeVar("T")
 
 _COLOURS: Final = ("#a9b0b2", "#2a8c82")  # of the baseline and the candidate
 _WIDTH, _BARS_X, _LONGEST_BAR, _BAR_HEIGHT = 760, 250, 440, 12
@@ -34,7 +32,7 @@ class Ratio:
         return f"{self.median:.2f} ({self.lowest:.2f} to {self.highest:.2f})"
 
 
-def median_pair(baseline: Iterable[T], candidate: Iterable[T], figure: Callable[[T], float | None]) -> tuple[T, T]:
+def median_pair[T](baseline: Iterable[T], candidate: Iterable[T], figure: Callable[[T], float | None]) -> tuple[T, T]:
     """The two runs whose figures have the median ratio. Separate medians of both sides could have another quotient."""
 
     def order(pair: tuple[T, T]) -> tuple[float, float]:

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 from google.protobuf.message import Message
@@ -15,8 +15,6 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.protocols.grpc.client import GrpcClientConnection
 from twistedkv.scheduling.slices import in_slices
-
-T = TypeVar("T")
 
 TIMEOUT_S = 300.0
 _WATCHES_PER_CONNECTION = 100
@@ -75,7 +73,7 @@ class Connections(Loop):
                 raise LoadError(f"responses are still missing after {TIMEOUT_S:.0f} s")
             self.turn()
 
-    def call(self, requests: Iterable[Message], in_flight: int, keep: Callable[[Any], T]) -> list[T]:
+    def call[T](self, requests: Iterable[Message], in_flight: int, keep: Callable[[Any], T]) -> list[T]:
         """Make calls over a new connection, and return what ``keep`` makes of the response to each."""
         calls = _Calls(iter(requests), in_flight, keep)
         self.add(calls)

@@ -5,18 +5,16 @@ its name runs with all its tests.
 """
 
 from collections.abc import Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.trial.runner import TestLoader
 from twisted.trial.unittest import TestSuite
-
-T = TypeVar("T")
 
 IN_MEMORY = ("tests.exhaustive", "tests.simulation", "tests.unit")
 _MARK = "is_marked_as_slow"
 
 
-def slow(test: T) -> T:
+def slow[T](test: T) -> T:
     """Move a test, or all tests of a class and its subclasses, from ``make test`` to ``make test-slow``.
 
     This is for tests that need more than about a third of a second of CPU time, and cannot be made cheaper.

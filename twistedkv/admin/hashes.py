@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from twistedkv.admin.facts import Finding, MemberFacts, Severity
 from twistedkv.admin.servers import get_status
@@ -15,7 +15,6 @@ from twistedkv.pb import rpc_pb2 as pb
 _HASH_TIMEOUT_S: Final = 60.0  # A member has this long to read all its data.
 # The hashes may be requested again, because a write or a compaction can occur between two members' responses.
 _ATTEMPTS: Final = 3
-T = TypeVar("T")
 
 
 class HashRound(NamedTuple):
@@ -86,7 +85,7 @@ async def _ask_round(channel: Channel, members: Sequence[MemberFacts], is_first:
     return HashRound(before, hashes, after, errors, revision)
 
 
-async def _ask_members(
+async def _ask_members[T](
     channel: Channel, members: Sequence[MemberFacts], ask: Callable[[Channel], Awaitable[T]]
 ) -> tuple[dict[int, T], dict[int, KVError]]:
     ids = {member.endpoints[0]: member.member_id for member in members}

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
 from functools import lru_cache
-from typing import Final, TypeVar
+from typing import Final
 
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
@@ -21,8 +21,6 @@ from twistedkv.pb import rpc_pb2 as pb
 STANDBY_WAITS: Final = "another process serves this member"  # This is the state of a standby that can take over.
 
 _SECOND: Final = timedelta(seconds=1)  # The resolution of the header "Date".
-
-T = TypeVar("T")
 
 
 class ScrapedMetrics:
@@ -39,7 +37,7 @@ class ScrapedMetrics:
         parsed = (_parse(line) for line in self._lines if line.startswith(name))
         return [sample for sample in parsed if sample is not None and sample.name == name]
 
-    def get(self, name: str, default: T) -> float | T:
+    def get[T](self, name: str, default: T) -> float | T:
         """The value of the sample with this name and without labels."""
         return next((sample.value for sample in self.samples(name) if not sample.labels), default)
 

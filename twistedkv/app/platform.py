@@ -14,7 +14,7 @@ from random import Random, SystemRandom
 from threading import Event
 from time import monotonic, process_time
 from time import time as wall_time  # noqa: TID251 - all parts of a member get the wall clock from here
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThreadPool
@@ -48,7 +48,6 @@ if TYPE_CHECKING:
     from twistedkv.server.member import Member
     from twistedkv.server.parts import HostEnvironment
 
-T = TypeVar("T")
 
 # The limit for uncommitted proposals in a leader's log. Further proposals wait for a commit.
 _MAX_UNCOMMITTED_BYTES: Final = 64 << 20
@@ -86,7 +85,7 @@ class Platform:
         """A thread for blocking calls that have to keep their order. The caller starts and stops it."""
         return StorageWorker(self.reactor, name)
 
-    def in_thread(self, blocking: Callable[[], T], pool: ThreadPool | None = None) -> Deferred[T]:
+    def in_thread[T](self, blocking: Callable[[], T], pool: ThreadPool | None = None) -> Deferred[T]:
         """Make a single blocking call on a thread of ``pool``, by default the reactor's."""
         return deferToThreadPool(self.reactor, pool or self.reactor.getThreadPool(), blocking)
 

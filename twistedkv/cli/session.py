@@ -10,7 +10,9 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial, wraps
 from types import FrameType
-from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, Final, cast
+
+from google.protobuf.message import Message
 
 from twistedkv.cli.command import current_settings
 from twistedkv.cli.connections.target import CommandTarget
@@ -20,7 +22,7 @@ from twistedkv.client.config.target import lacks_certificates, own_certificates_
 from twistedkv.client.transport.renewal import RENEWAL_LOG, is_check_due
 from twistedkv.client.transport.retry import SERVER_FAILED, has_done_nothing
 from twistedkv.errors import Code, KVError, RateLimitedError
-from twistedkv.pb.methods import MEMBER_LIST, Method, Q, R
+from twistedkv.pb.methods import MEMBER_LIST, Method
 from twistedkv.pb.rpc_pb2 import MemberListRequest
 from twistedkv.protocols.grpc.client import DEFAULT_LIMITS, MessageLimits
 
@@ -33,14 +35,12 @@ if TYPE_CHECKING:
     from twistedkv.client.transport.endpoints import Endpoint
     from twistedkv.scheduling.reactor import Reactor
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
 # The timeout is short: with a slower server, the time to import Twisted does not matter.
 _CONNECT_TIMEOUT_S: Final = 0.5
 
 
-def ask(method: Method[Q, R], request: Q) -> R:
+def ask[Q: Message, R: Message](method: Method[Q, R], request: Q) -> R:
     """Make one call and return the response.
 
     Raises:
@@ -50,7 +50,7 @@ def ask(method: Method[Q, R], request: Q) -> R:
     return run_connected(lambda channel: channel.unary(method, request)) if response is None else response
 
 
-def ask_first_server(method: Method[Q, R], request: Q) -> R | None:
+def ask_first_server[Q: Message, R: Message](method: Method[Q, R], request: Q) -> R | None:
     """Make a call without Twisted.
 
     Returns None if that is not possible, or if the call has failed and may be repeated.
@@ -70,7 +70,7 @@ def ask_first_server(method: Method[Q, R], request: Q) -> R | None:
         raise SignalError(signal.SIGINT) from None
 
 
-def _ask_directly(
+def _ask_directly[Q: Message, R: Message](
     target: CommandTarget, method: Method[Q, R], request: Q, timeout_s: float, limits: MessageLimits
 ) -> R | None:
     from twistedkv.cli.connections.oneshot import BlockingConnection
@@ -117,7 +117,7 @@ def process_reactor() -> Reactor:
     return cast("Reactor", reactor)
 
 
-def run_connected(work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
+def run_connected[T](work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
     """Run ``work`` with a channel to the cluster, and return its result.
 
     Ctrl-C cancels it: a CancelledError is raised where it waits, so it can clean up.
@@ -151,7 +151,7 @@ def _print_failed_renewal(event: LogEvent) -> None:
             sys.stderr.write(f"Warning: {formatEvent(event)}\n")
 
 
-def connected(command: Callable[Concatenate[Channel, P], Coroutine[Any, Any, T]]) -> Callable[P, T]:
+def connected[**P, T](command: Callable[Concatenate[Channel, P], Coroutine[Any, Any, T]]) -> Callable[P, T]:
     """Let :func:`run_connected` run an ``async`` command, whose first argument is the channel."""
 
     @wraps(command)
@@ -196,7 +196,7 @@ def _limits(settings: GlobalSettings) -> MessageLimits:
     )
 
 
-def run_reactor(work: Callable[[], Coroutine[Any, Any, T]], reactor: Reactor) -> T:
+def run_reactor[T](work: Callable[[], Coroutine[Any, Any, T]], reactor: Reactor) -> T:
     """Run the reactor until ``work`` is done, and return its result.
 
     Raises:

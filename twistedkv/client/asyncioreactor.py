@@ -22,7 +22,7 @@ from asyncio.proactor_events import BaseProactorEventLoop
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
 from types import BuiltinFunctionType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from weakref import finalize
 
 from twisted.internet._resolver import GAIResolver
@@ -49,8 +49,6 @@ from twistedkv.client.greenlets import getaddrinfo
 from twistedkv.client.transport.channel import TIMEOUT_S, Channel
 from twistedkv.client.transport.clock import steady_seconds
 from twistedkv.scheduling.reactor import Reactor
-
-T = TypeVar("T")
 
 _NEEDS_SELECTOR: Final = (
     "Client cannot run on ProactorEventLoop, the default event loop on Windows. Start the program with "
@@ -190,7 +188,7 @@ class ChannelPerLoop:
         """Close the channel of the current loop."""
         await _close(self._current())
 
-    def call_without_loop(self, name: str, begin: Callable[[], AwaitableDeferred[T]]) -> AwaitableDeferred[T]:
+    def call_without_loop[T](self, name: str, begin: Callable[[], AwaitableDeferred[T]]) -> AwaitableDeferred[T]:
         """Begin the call of a method, for a thread that is not running an asyncio loop.
 
         Raises:
@@ -212,7 +210,7 @@ class ChannelPerLoop:
             _expect_loop(reply, self.reactor.callWhenRunning if loop is None else loop.call_soon_threadsafe)
         return reply
 
-    def _call_in_other_loop(self, begin: Callable[[], AwaitableDeferred[T]]) -> AwaitableDeferred[T]:
+    def _call_in_other_loop[T](self, begin: Callable[[], AwaitableDeferred[T]]) -> AwaitableDeferred[T]:
         """Forward a call to the only loop that has used the client. Of several, the one that awaits it is meant."""
         running = [loop for loop in list(self._channels) if (loop.is_running() if loop else reactor_is_running())]
         if not running:
@@ -258,7 +256,7 @@ class ChannelPerLoop:
         return channel
 
 
-def _expect_loop(reply: AwaitableDeferred[T], when_running: Callable[[Callable[[], object]], object]) -> None:
+def _expect_loop[T](reply: AwaitableDeferred[T], when_running: Callable[[Callable[[], object]], object]) -> None:
     """Log an error unless the loop of a call starts soon, and before the program ends.
 
     The call itself cannot raise an error, because Twisted programs make calls before they run the reactor.

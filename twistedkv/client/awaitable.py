@@ -6,7 +6,7 @@ import sys
 import warnings
 from collections.abc import AsyncGenerator, Awaitable, Callable, Container, Coroutine, Generator
 from functools import partial, wraps
-from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 from weakref import WeakSet
 
 from twisted.internet.defer import CancelledError, Deferred
@@ -17,9 +17,6 @@ from twisted.python.threadable import isInIOThread
 from twistedkv.client.transport.clock import SteadyReactor
 from twistedkv.errors import Code, KVError
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 # The loops in which a client was created. A call may begin while such a loop is not running, as in
 # run_until_complete(kv.put(…)).
 HOME_LOOPS: Final[WeakSet[asyncio.AbstractEventLoop]] = WeakSet()
@@ -27,7 +24,7 @@ HOME_LOOPS: Final[WeakSet[asyncio.AbstractEventLoop]] = WeakSet()
 FOR_ANY_THREAD: Final = (".close", ".__aexit__", "Client.__aenter__", "Lease.when_lost")
 
 
-class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
+class AwaitableDeferred[T](Deferred[T], Coroutine[Any, Any, T]):
     """The result of an ``async`` method: a Twisted Deferred that asyncio tasks can await too.
 
     It also has the methods of a coroutine, so ``asyncio.gather``, ``wait_for``, ``create_task`` and ``TaskGroup``
@@ -117,7 +114,7 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
         return next(done.__await__())
 
 
-def coroutine_function(method: Callable[P, AwaitableDeferred[T]]) -> Callable[P, AwaitableDeferred[T]]:
+def coroutine_function[**P, T](method: Callable[P, AwaitableDeferred[T]]) -> Callable[P, AwaitableDeferred[T]]:
     """Make ``iscoroutinefunction`` true for a plain method, and keep it from running in the wrong thread.
 
     The attribute ``_channel`` or ``channel`` of the method's object determines the right thread.
@@ -152,7 +149,7 @@ def coroutine_function(method: Callable[P, AwaitableDeferred[T]]) -> Callable[P,
     return call
 
 
-def returns_deferred(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, AwaitableDeferred[T]]:
+def returns_deferred[**P, T](method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, AwaitableDeferred[T]]:
     """Make an ``async`` method start when it is called, and return an :class:`AwaitableDeferred`."""
 
     @wraps(method)
@@ -165,7 +162,7 @@ def returns_deferred(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P,
     return coroutine_function(start)
 
 
-def acquires(
+def acquires[**P, T](
     release: Callable[[Any], Deferred[None]],
 ) -> Callable[[Callable[P, Coroutine[Any, Any, T]]], Callable[P, AwaitableDeferred[T]]]:
     """Like :func:`returns_deferred`, for a method that acquires something, and cleans up after itself if it fails.
@@ -195,7 +192,7 @@ enters_block: Final = acquires(lambda resource: resource.__aexit__())
 """The decorator of each ``__aenter__``."""
 
 
-def waits_when_cancelled(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, AwaitableDeferred[T]]:
+def waits_when_cancelled[**P, T](method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, AwaitableDeferred[T]]:
     """Like :func:`returns_deferred`, but a caller that cancels the method waits until it has cleaned up."""
 
     @wraps(method)
@@ -207,7 +204,7 @@ def waits_when_cancelled(method: Callable[P, Coroutine[Any, Any, T]]) -> Callabl
     return coroutine_function(start)
 
 
-class Iteration(Generic[T]):
+class Iteration[T]:
     """An iterator for ``async for``, in asyncio or Twisted. Each step is an :class:`AwaitableDeferred`.
 
     Args:
@@ -264,7 +261,9 @@ def is_pending(reply: Deferred[Any]) -> bool:
     return not reply.called or bool(reply.paused)
 
 
-def forward(begin: Callable[[], AwaitableDeferred[T]], loop: asyncio.AbstractEventLoop | None) -> AwaitableDeferred[T]:
+def forward[T](
+    begin: Callable[[], AwaitableDeferred[T]], loop: asyncio.AbstractEventLoop | None
+) -> AwaitableDeferred[T]:
     """Begin a call in another thread's loop, or with None, in the thread of Twisted's reactor."""
 
     def start(_: None) -> AwaitableDeferred[T]:
@@ -293,7 +292,7 @@ def runs_in_task() -> bool:
     return running_loop() is not None and asyncio.current_task() is not None
 
 
-async def call_async(function: Callable[[], Awaitable[T]], in_task: bool) -> T:
+async def call_async[T](function: Callable[[], Awaitable[T]], in_task: bool) -> T:
     """Call and await a function of the program. If this is cancelled, cancel it, and wait until it has ended.
 
     Args:
@@ -335,7 +334,7 @@ def _uses_reactor_of_other_thread(channel: object) -> bool:
     return reactor_is_running() and not isInIOThread() and isinstance(getattr(channel, "reactor", None), SteadyReactor)
 
 
-def _pass_on(result: T | Failure, reply: AwaitableDeferred[T]) -> None:
+def _pass_on[T](result: T | Failure, reply: AwaitableDeferred[T]) -> None:
     if isinstance(result, Failure) and isinstance(result.value, KVError):
         # The error is self-explanatory. A traceback through the library would hide where the program made the call.
         result.value.__cause__ = None
@@ -350,7 +349,7 @@ def _ignore(_: object) -> None:
     pass
 
 
-def _complete(result: T, done: asyncio.Future[None]) -> T:
+def _complete[T](result: T, done: asyncio.Future[None]) -> T:
     if not done.done():
         done.set_result(None)
     return result

@@ -4,8 +4,9 @@ import json
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 from itertools import count
-from typing import Any, TypeVar, cast, overload
+from typing import Any, cast, overload
 
+from google.protobuf.message import Message
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
@@ -34,7 +35,7 @@ from twistedkv.client.transport.channel import TIMEOUT_S, Channel
 from twistedkv.client.transport.endpoints import FileName, file_names
 from twistedkv.pb.keys import as_bytes, prefix_range
 from twistedkv.pb.kv_pb2 import KeyValue
-from twistedkv.pb.methods import DELETE_RANGE, PUT, RANGE, TXN, Method, Q, R
+from twistedkv.pb.methods import DELETE_RANGE, PUT, RANGE, TXN, Method
 from twistedkv.pb.rpc_pb2 import (
     Compare,
     DeleteRangeRequest,
@@ -48,8 +49,6 @@ from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.deferreds import shielded
 from twistedkv.scheduling.durations import in_seconds, in_whole_seconds
 from twistedkv.scheduling.reactor import Reactor
-
-T = TypeVar("T")
 
 _log = Logger()
 
@@ -166,7 +165,7 @@ class Client:
     @overload
     def get_text(self, key: str | bytes) -> AwaitableDeferred[str | None]: ...
     @overload
-    def get_text(self, key: str | bytes, default: T) -> AwaitableDeferred[str | T]: ...
+    def get_text[T](self, key: str | bytes, default: T) -> AwaitableDeferred[str | T]: ...
     @returns_deferred
     async def get_text(self, key: str | bytes, default: object = None) -> Any:
         """Return a key's value as a string, or ``default`` if the key does not exist.
@@ -436,7 +435,7 @@ class Client:
         """Like :meth:`mirror_text`, for values that are JSON."""
         return DecodedMirror(self.mirror, prefix, json.loads, on_change)
 
-    def mirror_settings(
+    def mirror_settings[T](
         self, prefix: str | bytes, kind: type[T], on_change: Callable[[T], object] | None = None
     ) -> SettingsMirror[T]:
         """Mirror the keys with a prefix into an object: ``kv.mirror_settings("shop/", Settings)``.
@@ -486,7 +485,7 @@ class Client:
     # --- other calls -------------------------------------------------------------------------------------------------
 
     @returns_deferred
-    async def call(self, method: Method[Q, R], request: Q) -> R:
+    async def call[Q: Message, R: Message](self, method: Method[Q, R], request: Q) -> R:
         """Send a gRPC request that has no method of its own, and return the response. Streams are not supported.
 
         Args:

@@ -14,7 +14,7 @@ from datetime import timedelta
 from functools import partial
 from importlib import import_module
 from math import inf
-from typing import Any, ClassVar, Final, Generic, TypeVar, cast
+from typing import Any, ClassVar, Final, cast
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.logger import Logger
@@ -28,8 +28,6 @@ from twistedkv.scheduling.cleanup import FINISH_TIMEOUT_S, CleanupQueue
 from twistedkv.scheduling.deferreds import all_of
 from twistedkv.scheduling.durations import in_seconds
 
-T = TypeVar("T")
-
 # On Windows, Ctrl-C does not interrupt the wait for a lock, so a long wait consists of short ones.
 _LONGEST_WAIT_S: Final = 0.2 if sys.platform == "win32" else 3600.0
 _PAUSE_TIMEOUT_S: Final = 5.0  # A fork waits at most this long for the loop, which may have ended or be forking, too.
@@ -37,7 +35,7 @@ _PAUSE_TIMEOUT_S: Final = 5.0  # A fork waits at most this long for the loop, wh
 _log = Logger()
 
 
-class _Call(Generic[T]):
+class _Call[T]:
     """Work in the loop's thread, for which another thread waits.
 
     It uses a plain lock. A signal handler that raises an exception could leave the lock inside a ``Future`` or an
@@ -137,7 +135,7 @@ class LoopThread:
         """Whether this thread does not run here: it belongs to the parent of a forked process, or it has ended."""
         return self is not self._running()
 
-    def run(self, begin: Callable[[], Deferred[T]], timeout_s: float | timedelta | None = None) -> T:
+    def run[T](self, begin: Callable[[], Deferred[T]], timeout_s: float | timedelta | None = None) -> T:
         """Call ``begin`` in this thread, and wait for its result.
 
         The timeout cancels the work. So does an exception in the caller's thread, such as that of Ctrl-C or another
@@ -151,19 +149,19 @@ class LoopThread:
             raise RuntimeError("this object was made before the process was forked; make another one in this process")
         return self._call(begin, inf if timeout_s is None else in_seconds(timeout_s))
 
-    def start(self, begin: Callable[[], Deferred[T]]) -> _Call[T]:
+    def start[T](self, begin: Callable[[], Deferred[T]]) -> _Call[T]:
         """Call ``begin`` in this thread, but do not wait for its result."""
         call = _Call(begin, self._pending)
         self._submit(call)
         return call
 
-    def iterate(self, steps: Iteration[T]) -> Iterator[T]:
+    def iterate[T](self, steps: Iteration[T]) -> Iterator[T]:
         """Yield what ``steps`` yields in this thread."""
         with suppress(StopAsyncIteration):
             while True:
                 yield self.run(steps.__anext__)
 
-    def _call(self, begin: Callable[[], Deferred[T]], timeout_s: float) -> T:
+    def _call[T](self, begin: Callable[[], Deferred[T]], timeout_s: float) -> T:
         call = _Call(begin, self._pending)
         try:
             self._submit(call)
@@ -181,13 +179,13 @@ class LoopThread:
             raise TimeoutError(f"not done within {timeout_s:g} s")
         raise error
 
-    def _submit(self, call: _Call[T]) -> None:
+    def _submit[T](self, call: _Call[T]) -> None:
         if self._error is None:
             self._loop.call_soon_threadsafe(call.start)
         else:
             self._fail(call)
 
-    def _fail(self, call: _Call[T]) -> None:
+    def _fail[T](self, call: _Call[T]) -> None:
         call.finish(Failure(RuntimeError(f"the client's thread has ended with {self._error!r}")))
 
     def _open(self) -> None:
@@ -200,7 +198,7 @@ class LoopThread:
         self._loop.time = steady_seconds  # type: ignore[method-assign]  # A test may freeze time.monotonic().
         self.reactor = LoopReactor(self._loop)
 
-    def _select(self, select: Callable[[float | None], T], timeout_s: float | None) -> T:
+    def _select[T](self, select: Callable[[float | None], T], timeout_s: float | None) -> T:
         """Wait for the loop's sockets, and let the other greenlets of this native thread run."""
         if "gevent" not in sys.modules and not self._is_greenlet:
             return select(timeout_s)
@@ -342,7 +340,7 @@ class LoopThread:
         os.close(null)
 
 
-def run_blocking(work: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
+def run_blocking[T](work: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
     """Call ``work`` with a reactor, and wait for its result. Any thread may do so."""
     shared = LoopThread.current()
     if shared._thread is not threading.current_thread():

@@ -6,6 +6,8 @@ from dataclasses import asdict
 from functools import partial
 from typing import Any, Final, NoReturn, cast
 
+from google.protobuf.message import Message
+
 from twistedkv.client.config.options import SetupError, from_environment
 from twistedkv.client.config.redirection import OBSERVERS, Redirection, current_redirection
 from twistedkv.client.config.target import ConnectionTarget, lacks_certificates, own_certificates_now
@@ -15,7 +17,7 @@ from twistedkv.client.transport.connection import SecuringContext
 from twistedkv.client.transport.endpoints import Endpoint, split_endpoints
 from twistedkv.client.transport.stream import StreamingCall
 from twistedkv.errors import Code, RPCError
-from twistedkv.pb.methods import Method, Q, R
+from twistedkv.pb.methods import Method
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.reactor import Reactor
 
@@ -97,11 +99,13 @@ class _DefaultChannel(Channel):
         self._redirection = redirection
         OBSERVERS.add(self)
 
-    async def unary(self, method: Method[Q, R], *arguments: Any, **options: Any) -> R:
+    async def unary[Q: Message, R: Message](self, method: Method[Q, R], *arguments: Any, **options: Any) -> R:
         self._check_redirection()
         return await super().unary(method, *arguments, **options)
 
-    async def stream(self, method: Method[Q, R], *arguments: Any, **options: Any) -> StreamingCall[Q, R]:
+    async def stream[Q: Message, R: Message](
+        self, method: Method[Q, R], *arguments: Any, **options: Any
+    ) -> StreamingCall[Q, R]:
         self._check_redirection()
         return await super().stream(method, *arguments, **options)
 

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from twistedkv.config.invitations import InvitationToken, parse_address
 from twistedkv.config.urls import (
@@ -23,8 +23,6 @@ from twistedkv.config.urls import (
 from twistedkv.gocompat.durations import DURATION_UNITS_S, parse_duration_s, parse_whole_seconds
 from twistedkv.gocompat.forms import parse_bool
 from twistedkv.gocompat.sizes import parse_bytes
-
-T = TypeVar("T")
 
 _INTEGER = re.compile(r"[+-]?([0-9](_?[0-9])*|0[xX](_?[0-9a-fA-F])+|0[oO](_?[0-7])+|0[bB](_?[01])+)")
 # Matches a leading zero, which means octal in Go but is an error in Python.
@@ -53,7 +51,7 @@ FIXED_CIPHERS = {
 
 
 @dataclass(frozen=True, slots=True)
-class ValueType(Generic[T]):
+class ValueType[T]:
     """The type of an option's value."""
 
     metavar: str  # The placeholder in --help.
@@ -226,7 +224,7 @@ def milliseconds(maximum: int) -> ValueType[int]:
     return ValueType("MS", f"a whole number of milliseconds from 1 to {maximum}", parse)
 
 
-def choice(values: Mapping[str, T], *, any_case: bool = False) -> ValueType[T]:
+def choice[T](values: Mapping[str, T], *, any_case: bool = False) -> ValueType[T]:
     """One of the keys of ``values``, which are in lower case."""
 
     def parse(text: str) -> T:

@@ -6,14 +6,12 @@ As in etcd's own JSON API, keys and values are base64, and 64-bit numbers are st
 from base64 import b64decode, b64encode
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from twistedkv.errors import Code, RPCError
 
 _PREVIEW_BYTES: Final = 200
 _KINDS: Final = {str: "a string", list: "a list", dict: "an object", bool: "true or false"}
-
-T = TypeVar("T")
 
 
 def base64_of(data: bytes) -> str:
@@ -26,7 +24,7 @@ def preview_of(value: bytes) -> str:
     return base64_of(value[:_PREVIEW_BYTES])
 
 
-def parameter_of(parameters: Mapping[str, Any], name: str, kind: type[T], default: T | None = None) -> T:
+def parameter_of[T](parameters: Mapping[str, Any], name: str, kind: type[T], default: T | None = None) -> T:
     """Return a parameter of the type ``kind``.
 
     Raises:
@@ -98,7 +96,7 @@ def _items_of(parameters: Mapping[str, Any], name: str) -> Iterator[tuple[str, o
         yield f"{name}[{at}]", value
 
 
-def _checked(value: object, name: str, kind: type[T]) -> T:
+def _checked[T](value: object, name: str, kind: type[T]) -> T:
     if not isinstance(value, kind):
         raise _invalid(name, _KINDS[kind])
     return value

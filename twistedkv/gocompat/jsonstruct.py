@@ -7,15 +7,15 @@ Source: Go 1.16 ``encoding/json/{decode,encode}.go``.
 """
 
 from collections.abc import Iterator
-from typing import Any, TypeAlias
+from typing import Any
 
 from twistedkv.gocompat.jsonparse import JSONError, next_value, without_surrogates
 from twistedkv.gocompat.jsontext import go_string
 
-Texts: TypeAlias = "tuple[str, ...] | None"
+type Texts = tuple[str, ...] | None
 """Go's ``[]string``: None is ``nil``, which differs from an empty slice."""
 
-Parsed: TypeAlias = Any
+type Parsed = Any
 """A parsed value, as :func:`json.loads` returns it."""
 
 

@@ -7,7 +7,6 @@ add it to ``rpc.proto``, run ``make generate``, declare it here, and add its han
 
 from dataclasses import KW_ONLY, dataclass, replace
 from enum import Enum
-from typing import Generic, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
@@ -19,9 +18,6 @@ from twistedkv.pb import quotas_pb2 as quotas
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb import v3election_pb2 as election
 from twistedkv.pb import v3lock_pb2 as lock
-
-Q = TypeVar("Q", bound=Message)  # The type of a request.
-R = TypeVar("R", bound=Message)  # The type of a response.
 
 
 class StreamingKind(Enum):
@@ -52,8 +48,8 @@ OPEN, OPTIONAL, IDENTITY, KEYS, ADMIN = RequiredAccess
 
 
 @dataclass(frozen=True, eq=False)
-class Method(Generic[Q, R]):
-    """A method of the gRPC API.
+class Method[Q: Message, R: Message]:
+    """A method of the gRPC API, with requests of type ``Q`` and responses of type ``R``.
 
     Attributes:
         path: such as "/etcdserverpb.KV/Put".
@@ -83,7 +79,9 @@ class Method(Generic[Q, R]):
             raise RPCError(Code.INTERNAL, f"the server's response is not a {self.response.__name__}") from error
 
 
-def _once(name: str, request: type[Q], response: type[R], access: RequiredAccess, *json_paths: str) -> Method[Q, R]:
+def _once[Q: Message, R: Message](
+    name: str, request: type[Q], response: type[R], access: RequiredAccess, *json_paths: str
+) -> Method[Q, R]:
     """A method whose request must not be sent twice."""
     service, _, method = name.partition("/")
     file = request.DESCRIPTOR.file
@@ -92,7 +90,9 @@ def _once(name: str, request: type[Q], response: type[R], access: RequiredAccess
     return Method(f"/{file.package}.{name}", request, response, access=access, kind=kind, json_paths=json_paths)
 
 
-def _retried(name: str, request: type[Q], response: type[R], access: RequiredAccess, *json_paths: str) -> Method[Q, R]:
+def _retried[Q: Message, R: Message](
+    name: str, request: type[Q], response: type[R], access: RequiredAccess, *json_paths: str
+) -> Method[Q, R]:
     """A method whose request may be sent again; see :attr:`Method.repeatable`."""
     return replace(_once(name, request, response, access, *json_paths), repeatable=True)
 

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from twistedkv.errors import Code, KVError, NoSpaceError, QuotaExceededError, RateLimitedError
 
@@ -14,10 +14,8 @@ REFUSED: Final = "refused a call"
 
 _LIMIT_OF_ERROR: Final = {NoSpaceError: "database_size", QuotaExceededError: "quota", RateLimitedError: "rate_limit"}
 
-E = TypeVar("E", bound=KVError)
 
-
-def caused_by(limit: str, error: E) -> E:
+def caused_by[E: KVError](limit: str, error: E) -> E:
     """Return ``error``, with the name of the limit that is reported when a client gets it."""
     error.__dict__["_limit"] = limit
     return error

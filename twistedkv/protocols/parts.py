@@ -3,11 +3,11 @@
 Joining the parts of a large response would block the reactor: about 3 s for 500 MB.
 """
 
-from typing import Final, TypeAlias
+from typing import Final
 
 from twistedkv.pb.fields import field_at
 
-Part: TypeAlias = bytes | memoryview
+type Part = bytes | memoryview
 
 COPIED_BYTES: Final = 16 << 10  # A message up to this size is framed by copying it, which is faster than keeping parts.
 # How much of its queued output a connection writes at a time. A full socket leaves at most this much in a buffer.

@@ -2,15 +2,13 @@
 
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final
 
 from twisted.internet.defer import Deferred, DeferredLock, TimeoutError
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
 from twistedkv.scheduling.deferreds import DeferredGroup, first_of, shielded
-
-T = TypeVar("T")
 
 # During an outage, unfinished work delays the closing of a client or the end of a program by at most this time.
 FINISH_TIMEOUT_S: Final = 1.0
@@ -32,7 +30,7 @@ class CleanupQueue:
         self._pauses = DeferredGroup[None]()
         self._is_finishing = False
 
-    def run(self, name: object, work: Callable[[], Coroutine[Any, Any, T]]) -> Deferred[T]:
+    def run[T](self, name: object, work: Callable[[], Coroutine[Any, Any, T]]) -> Deferred[T]:
         """Run ``work`` after the earlier work with this name. Cancelling the result ends only the wait for it."""
         turn = self._turns.setdefault(name, DeferredLock())
         self.busy.add(self)

@@ -1,15 +1,13 @@
 """Many callers that wait for one event, and one caller that waits for many events."""
 
 from collections.abc import Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred, DeferredList, FirstError, gatherResults
 from twisted.python.failure import Failure
 
-T = TypeVar("T")
 
-
-class DeferredGroup(Generic[T]):
+class DeferredGroup[T]:
     """Deferreds that wait for the same event. A Deferred that is cancelled leaves the group."""
 
     def __init__(self) -> None:
@@ -39,14 +37,14 @@ class DeferredGroup(Generic[T]):
             waiting.callback(result)
 
 
-def shielded(work: Deferred[T]) -> Deferred[T]:
+def shielded[T](work: Deferred[T]) -> Deferred[T]:
     """Return a Deferred for the result of ``work``. If it is cancelled, ``work`` goes on and keeps its result."""
     waiting: Deferred[T] = Deferred()
     work.addBoth(lambda result: result if waiting.called else waiting.callback(result))
     return waiting
 
 
-async def all_of(waiting: Sequence[Deferred[T]]) -> list[T]:
+async def all_of[T](waiting: Sequence[Deferred[T]]) -> list[T]:
     """Wait for all results.
 
     Unlike ``gatherResults``, this raises the first error without a wrapper, even if it is a cancellation.

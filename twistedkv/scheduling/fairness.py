@@ -6,11 +6,9 @@ another client no more than one that sends one. A client that is alone gets the 
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final
 
-T = TypeVar("T")
-
-Client: TypeAlias = str
+type Client = str
 """The identity of a client: its user, else the name in its certificate, else its address.
 
 Each kind has its own prefix.
@@ -82,7 +80,7 @@ class ContentionDetector:
         return self.was_shared
 
 
-class FairQueue(Generic[T]):
+class FairQueue[T]:
     """A round-robin queue: clients take turns, and each client's items keep the order of their arrival.
 
     A client that had nothing waiting goes before those that were served and have more, as a new flow does in RFC 8290

@@ -7,11 +7,9 @@ It needs no clock and no reactor. :class:`~.turns.Slicer` runs it, and lets othe
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import islice
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple
 
-T = TypeVar("T")
-
-Steps: TypeAlias = Generator[Any, Any, T]
+type Steps[T] = Generator[Any, Any, T]
 """Yields None after each slice. To wait for something, it yields that instead, and is sent the result."""
 
 
@@ -25,19 +23,19 @@ class SliceSize(NamedTuple):
 SLICE: Final = SliceSize(items=1_000, bytes=1 << 20)
 
 
-def in_slices(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
+def in_slices[T](items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
     """Divide ``items`` into pieces of at most ``size``."""
     return (items[first : first + size] for first in range(0, len(items), size))
 
 
-def drained(items: list[T]) -> Iterator[T]:
+def drained[T](items: list[T]) -> Iterator[T]:
     """Yield ``items`` in order while emptying the list, so that they are freed one by one and not all at the end."""
     items.reverse()
     while items:
         yield items.pop()
 
 
-def sort_in_slices(items: Iterable[T], size: int, key: Callable[[T], Any]) -> Steps[Iterator[T]]:
+def sort_in_slices[T](items: Iterable[T], size: int, key: Callable[[T], Any]) -> Steps[Iterator[T]]:
     """A stable sort. The result merges sorted runs while it is read, so read it in slices, too."""
     rest, runs = iter(items), []
     while True:
@@ -49,7 +47,7 @@ def sort_in_slices(items: Iterable[T], size: int, key: Callable[[T], Any]) -> St
     return merge(*runs, run, key=key) if runs else iter(run)
 
 
-def asking(steps: Steps[T], ask: Callable[[Any], Steps[Any]]) -> Steps[T]:
+def asking[T](steps: Steps[T], ask: Callable[[Any], Steps[Any]]) -> Steps[T]:
     """Run ``steps``, and send them the result of ``ask`` for each thing that they wait for.
 
     An error of ``ask`` is raised inside ``steps``, where they wait.
@@ -71,7 +69,7 @@ def asking(steps: Steps[T], ask: Callable[[Any], Steps[Any]]) -> Steps[T]:
             failure = error
 
 
-def at_once(steps: Steps[T]) -> T:
+def at_once[T](steps: Steps[T]) -> T:
     """Run all slices without a pause, where nobody else waits. The work must not wait for anything."""
     try:
         while (awaited := next(steps)) is None:

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from time import perf_counter
 from types import GeneratorType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -13,8 +13,6 @@ from twisted.python.failure import Failure
 from twistedkv.errors import StoppedError
 from twistedkv.scheduling.fairness import MEMBER, Client, ContentionDetector, FairQueue
 from twistedkv.scheduling.slices import SLICE, SliceSize, Steps
-
-T = TypeVar("T")
 
 BUDGET_S: Final = 0.005  # No slice begins after all slices of a turn have taken this long.
 # The budget while several clients use the member. It is smaller, because a request needs several turns.
@@ -59,7 +57,7 @@ class Slicer:
         self._next_turn: IDelayedCall | None = None  # This is set from the first slice of a turn on.
         self._running = self._stopped = False
 
-    def run(self, steps: Steps[T], client: Client = MEMBER) -> Deferred[T]:
+    def run[T](self, steps: Steps[T], client: Client = MEMBER) -> Deferred[T]:
         """Run ``steps``, beginning now unless this turn's time is used up. So small work ends before this returns.
 
         ``steps`` may yield a Deferred to wait for its result. Cancelling the returned Deferred closes ``steps``, and
@@ -143,6 +141,6 @@ class Slicer:
                 awaited.addBoth(self._resume, work)
 
 
-def _as_generator(steps: Steps[T]) -> Steps[T]:
+def _as_generator[T](steps: Steps[T]) -> Steps[T]:
     """Wrap the steps of a compiled module. Those cannot tell if they are running, and are not closed when dropped."""
     return (yield from steps)

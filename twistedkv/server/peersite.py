@@ -4,7 +4,7 @@ The handlers are registered by :func:`twistedkv.server.tasks.background.peer_sit
 """
 
 from collections.abc import Awaitable, Callable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from urllib.parse import unquote
 
 from twisted.internet.defer import CancelledError, Deferred
@@ -19,7 +19,6 @@ MAX_BODY_BYTES: Final = 64 * 1024  # A request has about 20 bytes.
 
 _TOO_LONG: Final = error_text(413, "request body too large")
 
-T = TypeVar("T")
 
 _log = Logger()
 
@@ -58,7 +57,7 @@ class PeerSite:
         return PAGE_NOT_FOUND
 
 
-async def ask_others(
+async def ask_others[T](
     cluster: ClusterParts,
     path: str,
     read: Callable[[PeerReply], T],

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.task import LoopingCall
@@ -16,12 +16,10 @@ from twistedkv.raft.node import RaftNode
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.storage.mvcc.store import Store
 
-T = TypeVar("T")
-
 DATABASE_CHECK_S = 1.0
 
 
-def answer_when(deferred: Deferred[T], call: Call, answer: Callable[[T], None]) -> None:
+def answer_when[T](deferred: Deferred[T], call: Call, answer: Callable[[T], None]) -> None:
     """Call ``answer`` with the result of ``deferred``. If either fails, ``call`` fails."""
 
     def failed(failure: Failure) -> None:
@@ -30,7 +28,7 @@ def answer_when(deferred: Deferred[T], call: Call, answer: Callable[[T], None]) 
     deferred.addCallback(answer).addErrback(failed)
 
 
-def with_database(database: MemberDatabase, read: Callable[[], Deferred[T]]) -> Deferred[T]:
+def with_database[T](database: MemberDatabase, read: Callable[[], Deferred[T]]) -> Deferred[T]:
     """The result of ``read``, or NoDatabaseError as soon as the database refuses changes.
 
     A read may first wait until all changes are written, which would take until the end of an outage.

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heappush
 from itertools import count
-from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -14,16 +14,13 @@ from twistedkv.state.apply import Applier
 from twistedkv.state.operations import Transaction
 from twistedkv.state.v2.requests import ValueSet
 
-T = TypeVar("T")
-T_contra = TypeVar("T_contra", contravariant=True)
-
 DecodedRequest = PutRequest | Transaction | ValueSet
 """What this member has kept of a request that it proposed, so that it need not decode the log entry."""
 
 _NOBODY: Final = (None, 0.0, b"")
 
 
-class Waiter(Protocol[T_contra]):
+class Waiter[T](Protocol):
     """Waits for the log entry of a proposal to be applied by this member. Exactly one of the methods is called, once.
 
     The result is the encoded response with its header (``Waiter[bytes]``) or, for the v2 keys API, an event
@@ -35,14 +32,14 @@ class Waiter(Protocol[T_contra]):
     def is_cancelled(self) -> bool:
         """Whether the client has stopped waiting. If the proposal is then lost, it is not repeated."""
 
-    def reply(self, result: T_contra, /) -> None:
+    def reply(self, result: T, /) -> None:
         """The entry was applied."""
 
     def fail(self, error: BaseException) -> None:
         """The proposal was rejected, or its outcome is unknown."""
 
 
-class DeferredWaiter(Generic[T]):
+class DeferredWaiter[T]:
     """A waiter that fires a Deferred."""
 
     def __init__(self) -> None:

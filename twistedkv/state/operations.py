@@ -8,7 +8,7 @@ Source: etcd ``server/etcdserver/api/v3rpc/key.go``.
 
 from collections.abc import Sequence
 from itertools import chain
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from twistedkv import errors
 from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
@@ -57,7 +57,7 @@ class Transaction(NamedTuple):
         return cls(request.compare[:], success, failure, has_revision)
 
 
-Operation: TypeAlias = PutRequest | RangeRequest | DeleteRangeRequest | Transaction | None
+type Operation = PutRequest | RangeRequest | DeleteRangeRequest | Transaction | None
 """An operation of a transaction; None if the request does not say which one."""
 
 

@@ -5,7 +5,7 @@ later and in slices, from chunks that no longer change; and only on the member w
 """
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from twistedkv.pb.encode import (
     DELETED_PAIRS,
@@ -24,7 +24,7 @@ from twistedkv.storage.mvcc.ranges import RangeSelection, encoded
 # A larger key-value pair is not copied at once, because a reactor turn may have thousands of requests.
 SMALL_BYTES: Final = 32 << 10
 
-Body: TypeAlias = "bytes | Steps[list[bytes]]"
+type Body = bytes | Steps[list[bytes]]
 """An encoded message, or the steps that return its parts."""
 
 

@@ -7,12 +7,7 @@ body of the declaration is that default. :data:`twistedkv.storage.capabilities.O
 from collections.abc import Callable
 from enum import Enum, auto
 from functools import partial
-from typing import Concatenate, ParamSpec, TypeVar, cast
-
-Arguments = ParamSpec("Arguments")
-Result = TypeVar("Result")
-Declarer = TypeVar("Declarer")
-Method = TypeVar("Method", bound=Callable[..., object])
+from typing import Concatenate, cast
 
 
 class Exposes(Enum):
@@ -26,7 +21,7 @@ class Exposes(Enum):
     RAW_VALUES = auto()  # It exposes values in a way that cannot be wrapped, so an encrypted member uses the default.
 
 
-def optional(exposes: Exposes) -> Callable[[Method], Method]:
+def optional[Method: Callable[..., object]](exposes: Exposes) -> Callable[[Method], Method]:
     """Mark a method of a protocol as one that a backend may leave out."""
 
     def mark(method: Method) -> Method:
@@ -43,7 +38,7 @@ def overrides(instance: object, declared: Callable[..., object]) -> bool:
     return found is not None and not is_inherited
 
 
-def method_of(
+def method_of[Declarer, **Arguments, Result](
     instance: object, declared: Callable[Concatenate[Declarer, Arguments], Result]
 ) -> Callable[Arguments, Result]:
     """The method of ``instance`` with the name of ``declared``, or else the default in the body of ``declared``."""

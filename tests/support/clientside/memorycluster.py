@@ -4,7 +4,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from math import ceil
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.base import DelayedCall
 from twisted.internet.defer import Deferred, ensureDeferred
@@ -29,8 +29,6 @@ from twistedkv.protocols.port import HTTPPort
 from twistedkv.protocols.rpc import Call, CallPeer, MethodTable, ServerMethod
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ServerContext
-
-T = TypeVar("T")
 
 _STEP_S = 0.05
 
@@ -191,13 +189,13 @@ class MemoryClusterCase(SynchronousTestCase):
         self.channels.append(channel)
         return channel
 
-    def begin(self, work: Coroutine[Any, Any, T] | Deferred[T]) -> Deferred[T]:
+    def begin[T](self, work: Coroutine[Any, Any, T] | Deferred[T]) -> Deferred[T]:
         """Start ``work``, and carry it on as far as it gets without time passing."""
         running = ensureDeferred(work)
         self.cluster.pump()
         return running
 
-    def background(self, work: Coroutine[Any, Any, T] | Deferred[T]) -> Deferred[T]:
+    def background[T](self, work: Coroutine[Any, Any, T] | Deferred[T]) -> Deferred[T]:
         """Like :meth:`begin`, for work that ends with the test if not before."""
         running = self.begin(work)
         self._background.append(running)
@@ -211,7 +209,7 @@ class MemoryClusterCase(SynchronousTestCase):
         levels = [event["log_level"] for event in events if event["log_namespace"].startswith("twistedkv.client.")]
         self.assertEqual(levels.count(LogLevel.warn), 1)
 
-    def run_now(self, work: Coroutine[Any, Any, T] | Deferred[T]) -> T:
+    def run_now[T](self, work: Coroutine[Any, Any, T] | Deferred[T]) -> T:
         """The result of ``work``, which needs no time to pass."""
         result: T = self.successResultOf(self.begin(work))
         return result

@@ -3,8 +3,9 @@
 import json
 from collections.abc import Callable, Coroutine, Mapping
 from types import ModuleType
-from typing import IO, Any, ClassVar, TypeVar
+from typing import IO, Any, ClassVar
 
+from google.protobuf.message import Message
 from twisted.python.failure import Failure
 
 from tests.support.clientside.clirunner import CliRunner, Result
@@ -14,11 +15,9 @@ from twistedkv.cli.main import main
 from twistedkv.cli.options import GlobalSettings
 from twistedkv.client.transport.channel import Channel
 from twistedkv.pb.history_pb2 import TimesRequest, TimesResponse
-from twistedkv.pb.methods import COMPACT, DELETE_RANGE, PUT, TIMES, Method, Q, R
+from twistedkv.pb.methods import COMPACT, DELETE_RANGE, PUT, TIMES, Method
 from twistedkv.pb.rpc_pb2 import CompactionRequest, DeleteRangeRequest, PutRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
-
-T = TypeVar("T")
 
 _STEP_S = 0.1
 _LIMIT_S = 60.0
@@ -34,7 +33,7 @@ class MemoryCommandCase(MemoryClusterCase):
         for module in (session, *self.commands):
             self.patch(module, "run_connected", self._run_connected)
 
-    def _run_connected(self, work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
+    def _run_connected[T](self, work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
         results: list[T | Failure] = []
         self.begin(work(self.channel())).addBoth(results.append)
         end_s = self.cluster.reactor.seconds() + _LIMIT_S
@@ -71,7 +70,7 @@ class MemoryCommandCase(MemoryClusterCase):
     def compact(self, revision: int) -> None:
         self.call(COMPACT, CompactionRequest(revision=revision))
 
-    def call(self, method: Method[Q, R], request: Q) -> R:
+    def call[Q: Message, R: Message](self, method: Method[Q, R], request: Q) -> R:
         """Make a call that does not need a connection, so it works while a command is running."""
         response: R = self.member.answer(method.path.rpartition("/")[2], request)
         return response

@@ -6,7 +6,7 @@ ready for it: after a change or the start of a member, it refuses changes until 
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from twisted.internet.task import deferLater
 
@@ -29,7 +29,6 @@ from twistedkv.errors import (
 )
 from twistedkv.pb import rpc_pb2 as pb
 
-T = TypeVar("T")
 _PAUSE_S: Final = 1.0  # The pause between attempts.
 
 
@@ -37,7 +36,7 @@ class MembershipError(Exception):
     """A change of members is not possible as requested. The message says why, and what to do."""
 
 
-async def retry(channel: Channel, timeout_s: float, ask: Callable[[], Awaitable[T]]) -> T:
+async def retry[T](channel: Channel, timeout_s: float, ask: Callable[[], Awaitable[T]]) -> T:
     """Repeat a request until the cluster is ready for it."""
     until_s = channel.reactor.seconds() + timeout_s
     while True:

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Hashable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 from twisted.internet import defer
 from twisted.internet.defer import CancelledError, Deferred
@@ -16,17 +16,14 @@ from twistedkv.scheduling.deferreds import DeferredGroup
 MAX_WAIT_S: Final = 600.0  # Consul has the same limit.
 
 
-class _List(Hashable, Protocol):
+class WatchedList(Hashable, Protocol):
     @property
     def service(self) -> str:
         """The name of the list's service; empty if the list is about all services."""
 
 
-L = TypeVar("L", bound=_List)
-
-
 @dataclass(frozen=True, slots=True)
-class _Known(Generic[L]):
+class _Known[L: WatchedList]:
     list_key: L
     version: Hashable
 
@@ -37,7 +34,7 @@ class _Watch:
     task: Deferred[None]
 
 
-class BlockingQueries(Generic[L]):
+class BlockingQueries[L: WatchedList]:
     """Lets clients wait for changes of lists. They share one watch per list, so other changes cost nothing per client.
 
     Args:

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from twisted.internet.defer import Deferred, DeferredQueue
 from twisted.internet.task import deferLater
@@ -25,8 +25,6 @@ from twistedkv.client.transport.retry import is_lasting
 from twistedkv.commanderrors import CommandError, file_error
 from twistedkv.errors import KVError, PermissionDeniedError
 from twistedkv.scheduling.deferreds import first_of
-
-T = TypeVar("T")
 
 # The shortest time between the starts of two attempts. It is well below the drain time of 2 s.
 MIN_INTERVAL_S: Final = 0.75
@@ -189,7 +187,7 @@ class _Rendering:
             self._denied.append(STATUSES + folder)
             return {}
 
-    def _wait_for(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    def _wait_for[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         def begin() -> Any:
             return Deferred.fromCoroutine(work())
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
 from itertools import chain
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError, Message
 from twisted.internet.defer import CancelledError, Deferred
@@ -44,8 +44,6 @@ from twistedkv.protocols.rpc import Call, CallHeaders, CallObserver, CallPeer, M
 from twistedkv.protocols.status import DEADLINE_EXCEEDED_TEXT, LogFailure, status_of
 from twistedkv.scheduling.slices import Steps
 from twistedkv.scheduling.turns import Slicer
-
-T = TypeVar("T")
 
 # etcd 3.5 no longer has /v3alpha/; it is kept for clients of etcd 3.3 and older.
 PREFIXES: Final = ("/v3/", "/v3beta/", "/v3alpha/")
@@ -521,7 +519,7 @@ def _error_line(code: int, text: str) -> bytes:
     return line.encode("utf-8")
 
 
-def _then(steps: Steps[T], finish: Callable[[T], None]) -> Steps[None]:
+def _then[T](steps: Steps[T], finish: Callable[[T], None]) -> Steps[None]:
     finish((yield from steps))
 
 

@@ -16,7 +16,7 @@ Sources: golang/protobuf v1.5.2 ``jsonpb/decode.go`` and ``encode.go``; google.g
 
 import binascii
 from collections.abc import Callable, Iterator
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import orjson
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor
@@ -33,7 +33,6 @@ _MAX_EXACT: Final = 1 << 53  # Integers above this may have lost digits if they 
 # invalid.
 _FROM_URL_ALPHABET: Final = str.maketrans("-_+/", "+/--")
 
-M = TypeVar("M", bound=Message)
 
 # The arguments are the message, the field's value, and the nesting depth.
 _Setter = Callable[[Message, Any, int], None]
@@ -44,7 +43,7 @@ def to_json(message: Message) -> bytes:
     return codec_of(type(message)).write(message).encode("utf-8")
 
 
-def from_json(data: bytes, message_type: type[M]) -> M:
+def from_json[M: Message](data: bytes, message_type: type[M]) -> M:
     """Decode the first JSON value in ``data``. Empty input and ``null`` give an empty message.
 
     Raises:
@@ -60,7 +59,7 @@ def from_json(data: bytes, message_type: type[M]) -> M:
     return message
 
 
-def stream_from_json(data: bytes, message_type: type[M]) -> Iterator[M]:
+def stream_from_json[M: Message](data: bytes, message_type: type[M]) -> Iterator[M]:
     """Decode consecutive JSON values, each one only when the caller asks for it.
 
     Raises:
@@ -73,7 +72,7 @@ def stream_from_json(data: bytes, message_type: type[M]) -> Iterator[M]:
         yield message
 
 
-def next_from_json(text: str, message_type: type[M], start: int = 0) -> tuple[M, int] | None:
+def next_from_json[M: Message](text: str, message_type: type[M], start: int = 0) -> tuple[M, int] | None:
     """Decode the JSON value after ``start``. Returns the message and its end, or None if only white space is left.
 
     Raises:

@@ -9,7 +9,7 @@ import binascii
 from collections.abc import Sequence
 from functools import lru_cache
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import DecodeError, Message
@@ -20,9 +20,6 @@ from twistedkv.gocompat.jsonparse import JSONError, first_value_in_steps
 from twistedkv.pb.fields import field_at
 from twistedkv.protocols.parts import Part, take
 from twistedkv.scheduling.slices import SliceSize, Steps, drained, in_slices
-
-M = TypeVar("M", bound=Message)
-T = TypeVar("T")
 
 _ITEM_BYTES: Final = 32  # Converting this many bytes of protobuf or JSON takes as long as handling one item elsewhere.
 _HEAD_BYTES: Final = 20  # The maximum size of a field's tag and length.
@@ -50,7 +47,7 @@ def has_many_items(data: bytes, size: SliceSize) -> bool:
     return len(data) > size.items and sum(map(data.count, b",[{")) > size.items
 
 
-def from_json_in_steps(data: bytes, message_type: type[M], size: SliceSize) -> Steps[M]:
+def from_json_in_steps[M: Message](data: bytes, message_type: type[M], size: SliceSize) -> Steps[M]:
     """Decode JSON like :func:`~twistedkv.api.http.jsonpb.from_json`, but in steps."""
     message = message_type()
     value = yield from _grouped(first_value_in_steps(data.decode("utf-8", "surrogateescape")), size.items)
@@ -178,7 +175,7 @@ def _fill(message: Message, members: object, depth: int, items: int) -> Steps[No
         yield
 
 
-def _grouped(steps: Steps[T], count: int) -> Steps[T]:
+def _grouped[T](steps: Steps[T], count: int) -> Steps[T]:
     """Make one slice of every ``count`` steps."""
     try:
         while True:

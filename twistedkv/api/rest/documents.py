@@ -1,11 +1,10 @@
 """Keys and values in JSON. Bytes that are not UTF-8 are in Base64, under a name that ends with ``_base64``."""
 
 from base64 import b64encode
-from typing import TypeAlias
 
 from twistedkv.pb.kv_pb2 import KeyValue
 
-Document: TypeAlias = dict[str, object]
+type Document = dict[str, object]
 
 
 def text_member(name: str, data: bytes) -> Document:

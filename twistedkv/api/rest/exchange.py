@@ -8,8 +8,9 @@ from collections.abc import Callable, Coroutine, Generator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from types import coroutine
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple
 
+from google.protobuf.message import Message
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
@@ -25,7 +26,7 @@ from twistedkv.errors import (
     RPCError,
     UserEmptyError,
 )
-from twistedkv.pb.methods import AUTHENTICATE, LEASE_KEEP_ALIVE, RANGE, Method, Q, R
+from twistedkv.pb.methods import AUTHENTICATE, LEASE_KEEP_ALIVE, RANGE, Method
 from twistedkv.pb.rpc_pb2 import AuthenticateRequest, RangeRequest
 from twistedkv.protocols.http import CompleteResponse, ResponseWriter
 from twistedkv.protocols.rpc import (
@@ -44,9 +45,7 @@ from twistedkv.server.auth.passwords import PasswordHasher
 from twistedkv.state.auth.caller import NOBODY
 from twistedkv.state.auth.store import AuthStore
 
-T = TypeVar("T")
-
-Work: TypeAlias = Coroutine[Any, Any, CompleteResponse | None]
+type Work = Coroutine[Any, Any, CompleteResponse | None]
 """The coroutine that answers a request.
 
 It returns the response, or None if the request stays open as a long poll or a stream.
@@ -214,7 +213,7 @@ class RestExchange:
 
     # --- what the work may await -------------------------------------------------------------------
 
-    async def ask(self, method: Method[Q, R], request: Q, *, is_free: bool = False) -> R:
+    async def ask[Q: Message, R: Message](self, method: Method[Q, R], request: Q, *, is_free: bool = False) -> R:
         """Call a method, and return its response. Raises its KVError."""
         call = await self.call(method, request.SerializeToString(), is_free=is_free)
         return method.response.FromString(call.response)
@@ -260,7 +259,7 @@ class RestExchange:
         count = await self.call(RANGE, RangeRequest(key=key, range_end=range_end, count_only=True).SerializeToString())
         return self.take_over(count)
 
-    async def wait_for(self, deferred: Deferred[T]) -> T:
+    async def wait_for[T](self, deferred: Deferred[T]) -> T:
         """Wait for the result of a Deferred, which is cancelled if the client of a read disconnects."""
         results: list[T | Failure] = []
 

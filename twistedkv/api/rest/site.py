@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cache, partial
 from importlib.resources import files
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 import orjson
 
@@ -46,7 +46,7 @@ from twistedkv.protocols.rpc import CallPeer
 TXN_PATH: Final = "/txn"
 OPENAPI_PATH: Final = "/openapi.json"
 
-_Work: TypeAlias = Callable[[RestExchange, RestRequest, bytes], Work]  # The last argument is the body.
+type _Work = Callable[[RestExchange, RestRequest, bytes], Work]  # The last argument is the body.
 
 _READS: Final = ("GET", "HEAD")
 _ALL_KEYS: Final = RestRequest(b"", is_directory=True)  # A transaction may be about any key.

@@ -6,7 +6,7 @@ Source: etcd ``server/etcdserver/api/v3rpc/maintenance.go``.
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import google_crc32c
 from twisted.internet.defer import Deferred, TimeoutError
@@ -49,8 +49,6 @@ from twistedkv.storage.backend import Backend, BackendError, Bucket, DatabaseUna
 from twistedkv.storage.mvcc.encoding import encode_rows, interleaved
 from twistedkv.storage.mvcc.store import META_REVISION
 from twistedkv.storage.paging import scan_page
-
-T = TypeVar("T")
 
 # At most this many hashes and defragmentations run at a time. While the database hangs, they remain even after their
 # clients have left.
@@ -168,7 +166,7 @@ class MaintenanceService:
             return self.quota.size, self.database.failure or str(error)
         return size, self.database.failure
 
-    def _run_job(self, job: Callable[[], Awaitable[T]]) -> Deferred[T]:
+    def _run_job[T](self, job: Callable[[], Awaitable[T]]) -> Deferred[T]:
         """Run a job that needs the database. It counts towards :data:`MAX_JOBS` even after its call has ended."""
 
         async def counted() -> T:

@@ -12,7 +12,7 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from twisted.internet.defer import Deferred, DeferredSemaphore
 from twisted.python.failure import Failure
@@ -33,8 +33,6 @@ from twistedkv.state.operations import Operation
 from twistedkv.storage.backend import Backend, DamagedError
 from twistedkv.storage.mvcc.fetching import LOOKUP_KEYS, Lookup, RevisionGoneError, RowsGoneError, StorageQuery
 from twistedkv.storage.mvcc.sizes import bytes_to_read
-
-T = TypeVar("T")
 
 # Lookups of about this many keys share one call of the storage thread, which delays writes and other reads.
 SHARED_KEYS = LOOKUP_KEYS
@@ -74,7 +72,7 @@ class ReadRunner:
         for key_range in ranges:
             self.applier.checks.range(call.caller, key_range)
 
-    def read(
+    def read[T](
         self, call: Call, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[T]], request: Operation = None
     ) -> Deferred[T]:
         """Run a read in slices when it has its turn, and fire with its result. The Deferred can be cancelled.
@@ -88,7 +86,7 @@ class ReadRunner:
         """
         return self.slicer.run(self._read(call, ranges, begin, request), call.client)
 
-    def _read(
+    def _read[T](
         self, call: Call, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[T]], request: Operation
     ) -> Steps[T]:
         store = self.applier.store

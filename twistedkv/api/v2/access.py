@@ -15,7 +15,7 @@ Source: etcd ``server/etcdserver/api/v2http/client_auth.go``; Go ``net/http/requ
 
 import binascii
 from collections.abc import Callable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
@@ -30,7 +30,6 @@ _BASIC: Final = "basic "
 _READS: Final = frozenset(("GET", "HEAD"))
 _GUEST: Final = V2User(GUEST, roles=(GUEST,))  # This user stands for all clients without credentials.
 _MAX_VERDICTS: Final = 1_000
-_T = TypeVar("_T")
 
 _log = Logger()
 
@@ -186,7 +185,7 @@ class V2AccessControl:
         name = request.peer.common_name if self._by_certificate else None
         return self._find(stored_user, name) if name else None
 
-    def _find(self, find: Callable[[V2Store, str], _T], name: str) -> _T | None:
+    def _find[T](self, find: Callable[[V2Store, str], T], name: str) -> T | None:
         try:
             return find(self._store, name)
         except V2AuthError, V2Error:

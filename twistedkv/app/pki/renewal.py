@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
@@ -25,7 +25,6 @@ from twistedkv.storage.keyring import MissingKeyError
 if TYPE_CHECKING:  # This module is slow to import.
     from twistedkv.storage.sql.log.dialect import LogDialect
 
-T = TypeVar("T")
 
 # The time between two checks of the clocks. After a jump of the wall clock, certificates may be invalid.
 INTERVAL_S: Final = 0.5
@@ -138,7 +137,7 @@ class CertificatesService(PeriodicTask):
                     _log.info("waiting for the certificates in the database: {error}", error=error)
             await deferLater(self._clock, _RETRY_S)
 
-    async def _with_shared_authority(self, database: LogDialect, use_files: Callable[[], T]) -> T:
+    async def _with_shared_authority[T](self, database: LogDialect, use_files: Callable[[], T]) -> T:
         """Call ``use_files`` on another thread, while the directory has the same CA as the database."""
         from twistedkv.app.pki.files.shared import shared_authority  # This is rarely needed, so the import is deferred.
 
@@ -155,7 +154,7 @@ class CertificatesService(PeriodicTask):
         finally:
             self._threads_at_files -= 1
 
-    async def _in_thread(self, database: LogDialect, blocking: Callable[[], T]) -> T:
+    async def _in_thread[T](self, database: LogDialect, blocking: Callable[[], T]) -> T:
         try:
             return await self._platform.in_thread(blocking)
         except CancelledError:

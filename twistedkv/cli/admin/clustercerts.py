@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
+from google.protobuf.message import Message
 
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.connections.target import CommandTarget
@@ -22,7 +23,7 @@ from twistedkv.errors import Code, KVError
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb import methods
-from twistedkv.pb.methods import Method, Q, R
+from twistedkv.pb.methods import Method
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
@@ -62,7 +63,7 @@ class _Row:
     state: str
 
 
-async def _ask(channel: Channel, method: Method[Q, R], request: Q) -> R:
+async def _ask[Q: Message, R: Message](channel: Channel, method: Method[Q, R], request: Q) -> R:
     with explaining_etcd():
         return await channel.unary(method, request, max(channel.timeout_s, _TIMEOUT_S))
 

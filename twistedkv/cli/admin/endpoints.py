@@ -3,7 +3,7 @@
 import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
@@ -21,8 +21,6 @@ from twistedkv.errors import KVError, PermissionDeniedError, RPCError, UserEmpty
 from twistedkv.gocompat.durations import duration_text
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
-
-T = TypeVar("T")
 
 _STATUS_TITLES: Final = ("endpoint", "ID", "version", "role", "db size", "raft index", "errors")
 _ERROR_PREFIX: Final = re.compile(r"memberID:\d+ +alarm:|etcdserver: ")
@@ -106,7 +104,7 @@ def endpoint_hashkv(revision: int) -> None:
         raise error
 
 
-def _ask_selected(
+def _ask_selected[T](
     wanted: str, ask: Callable[[Channel], Awaitable[T]]
 ) -> tuple[Sequence[tuple[str, T]], KVError | None]:
     """Ask each selected server. Returns the answers with their endpoints, and the last error, which is printed."""

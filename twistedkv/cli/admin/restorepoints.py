@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import click
 
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from twistedkv.server.backup.store import BackupStore
     from twistedkv.server.backup.windows import RestoreTarget
 
-_Result = TypeVar("_Result")
 
 series_option = click.option(
     "--series", metavar="ID", default="", help="Series to use, if the backup location has several."
@@ -89,9 +88,9 @@ def newest_location(store: BackupStore, series: str) -> BackupLocation:
     return BackupLocation(store, newest.name)
 
 
-def asking_if_ambiguous(
-    attempt: Callable[[RestoreTarget, str], _Result], target: RestoreTarget, series: str
-) -> _Result:
+def asking_if_ambiguous[Result](
+    attempt: Callable[[RestoreTarget, str], Result], target: RestoreTarget, series: str
+) -> Result:
     """Call ``attempt``. If several targets or series could be meant, ask the user, and call it again.
 
     Without a terminal, it fails with a list of the choices.

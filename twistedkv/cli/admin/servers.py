@@ -1,7 +1,7 @@
 """The servers that a command uses, and which of them do not answer."""
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -16,12 +16,11 @@ from twistedkv.pb import rpc_pb2 as pb
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
 
-F = TypeVar("F", bound=Callable[..., Any])
 
 _CLUSTER: Final = "twistedkv.cluster"
 
 
-def cluster_option(command: F) -> F:
+def cluster_option[F: Callable[..., Any]](command: F) -> F:
     """Add ``--cluster``, which may precede or follow a subcommand."""
 
     def remember(context: click.Context, option: click.Parameter, value: bool) -> None:

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
@@ -33,8 +33,6 @@ from twistedkv.cli.signals import unwinding_on_signals
 from twistedkv.cli.terminal import progress
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.plurals import counted
-
-T = TypeVar("T")
 
 # _repeated_if_aborted() pauses for these times before its retries.
 PAUSES_S: Final = (0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0)
@@ -222,7 +220,7 @@ def check(url: str, storage_password_command: str, **keys: str) -> None:
         )
 
 
-def _repeated_if_aborted(attempt: Callable[[], T]) -> T:
+def _repeated_if_aborted[T](attempt: Callable[[], T]) -> T:
     """Call ``attempt``, and retry if the database server aborts its transaction, as Galera does during defragmentation.
 
     Raises:

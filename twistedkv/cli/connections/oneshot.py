@@ -8,10 +8,12 @@ import ssl
 import time
 from types import TracebackType
 
+from google.protobuf.message import Message
+
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.refusals import with_denied_keys
 from twistedkv.errors import NO_REPLY, Code, RPCError, error_of
-from twistedkv.pb.methods import Method, Q, R
+from twistedkv.pb.methods import Method
 from twistedkv.protocols.grpc.client import DEFAULT_LIMITS, GrpcClientConnection, MessageLimits, Metadata
 
 _READ_BYTES = 65536
@@ -75,7 +77,7 @@ class BlockingConnection:
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         self._socket.close()
 
-    def unary(
+    def unary[Q: Message, R: Message](
         self,
         method: Method[Q, R],
         request: Q,

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import click
+from google.protobuf.message import Message
 
 from twistedkv.cli.arguments import (
     consistency_option,
@@ -32,7 +33,7 @@ from twistedkv.gocompat.durations import parse_whole_seconds
 from twistedkv.gocompat.words import parse_int
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY, prefix_end, prefix_range
-from twistedkv.pb.methods import Method, Q, R
+from twistedkv.pb.methods import Method
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
@@ -204,7 +205,9 @@ def _may_lack_slash(prefix: bytes) -> bool:
     return may_lack_slash(prefix)
 
 
-def ask_deleting(method: Method[Q, R], request: Q, deletions: Iterable[pb.DeleteRangeRequest]) -> R:
+def ask_deleting[Q: Message, R: Message](
+    method: Method[Q, R], request: Q, deletions: Iterable[pb.DeleteRangeRequest]
+) -> R:
     """Make a call that has these deletions. Warn first about each prefix that selects more than was probably meant."""
     prefixes = [op.key for op in deletions if op.range_end == prefix_end(op.key) and _may_lack_slash(op.key)]
     if not prefixes:

@@ -3,7 +3,7 @@
 import re
 import sys
 from collections.abc import Callable, Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
@@ -18,8 +18,6 @@ from twistedkv.cli.output import quoted, show_response
 from twistedkv.client import methods
 from twistedkv.gocompat.words import QUOTED, parse_int, unescape
 from twistedkv.pb import rpc_pb2 as pb
-
-T = TypeVar("T")
 
 _COMPARE: Final = re.compile(rf"([^(]*)\(\s*(?:({QUOTED})\s*(?:\)\s*(\S+)\s*({QUOTED})?)?)?")
 # What may follow a comparison without changing its meaning.
@@ -70,7 +68,7 @@ def txn(interactive: bool) -> None:
     """
     lines, settings = InputLines(sys.stdin.buffer), current_settings()
 
-    def parse_line(line: str, parse: Callable[[str], T]) -> T:
+    def parse_line[T](line: str, parse: Callable[[str], T]) -> T:
         try:
             return parse(line)
         except CommandError as error:
@@ -79,7 +77,7 @@ def txn(interactive: bool) -> None:
             text = f"line {lines.number} of the transaction is invalid; it is not shown, because it may be the password"
             raise CommandError(text, error.status, _PASSWORD_PLACE) from None
 
-    def read(title: str, parse: Callable[[str], T]) -> list[T]:
+    def read[T](title: str, parse: Callable[[str], T]) -> list[T]:
         if interactive:
             click.echo(title)
         return [parse_line(line, parse) for line in _read_list(lines)]

@@ -3,7 +3,7 @@
 import math
 import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import click
 from twisted.internet.defer import CancelledError, Deferred, DeferredQueue
@@ -32,8 +32,6 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.scheduling.reactor import Reactor
-
-T = TypeVar("T")
 
 _READ_BYTES: Final = 1 << 16
 
@@ -84,7 +82,7 @@ def watch(arguments: tuple[str, ...], interactive: bool, **options: Any) -> None
     )
 
 
-def _run_reaping(work: Callable[[Channel], Awaitable[T]]) -> T:
+def _run_reaping[T](work: Callable[[Channel], Awaitable[T]]) -> T:
     """Run ``work`` as ``run_connected`` does, and reap the orphaned processes that the user's programs leave behind."""
 
     async def reap_and_work(channel: Channel) -> T:

@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import click
+from google.protobuf.message import Message
 
 from twistedkv.cli.admin.invitations import invite_member
 from twistedkv.cli.arguments import consistency_option, exact_arguments, ignored_arguments, parse_hex_id
@@ -38,7 +39,7 @@ from twistedkv.config.urls import parse_url
 from twistedkv.errors import KVError, LearnerNotReadyError
 from twistedkv.gocompat.urls import URLsError, check_urls
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.methods import Method, Q, R
+from twistedkv.pb.methods import Method
 
 if TYPE_CHECKING:
     from twistedkv.client.transport.channel import Channel
@@ -272,7 +273,9 @@ def list_members(consistency: str) -> None:
     show_members(response)
 
 
-def _ask_about(text: str, method: Method[Q, R], request_for: Callable[[int], Q]) -> tuple[int, R]:
+def _ask_about[Q: Message, R: Message](
+    text: str, method: Method[Q, R], request_for: Callable[[int], Q]
+) -> tuple[int, R]:
     """Make a call about the member with this ID or name, and return its ID and the response."""
     if re.fullmatch("[0-9].*|[0-9a-fA-F]{10,}", text):
         identity = _parse_member_id(text)

@@ -4,7 +4,7 @@ import math
 import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 from twisted.internet.defer import Deferred, FirstError, gatherResults
@@ -35,8 +35,6 @@ from twistedkv.keyspace.validity import broken_format
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.plurals import counted
-
-T = TypeVar("T")
 
 # Writes run in parallel, because each one waits for the disk and the v2 API has no transactions.
 _CONNECTIONS: Final = 16
@@ -192,7 +190,9 @@ class V2Importer:
                 ) from None
         click.echo(self._review.messages.applied(self._plan, 0))
 
-    async def _for_each(self, keys: Sequence[V2Key], call: Callable[[V2Client, V2Key], Awaitable[T]]) -> dict[str, T]:
+    async def _for_each[T](
+        self, keys: Sequence[V2Key], call: Callable[[V2Client, V2Key], Awaitable[T]]
+    ) -> dict[str, T]:
         """Run ``call`` for each key, on all connections concurrently, and return the results by path.
 
         After a refusal, the calls that have begun are completed, so that it is known what they have changed.

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Sequence
 from datetime import timedelta
-from typing import TypeVar
 
 from twisted.internet.defer import Deferred, succeed
 
@@ -13,8 +12,6 @@ from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import Status
 from twistedkv.client.loopthread import LoopThread
 from twistedkv.errors import KVError
-
-T = TypeVar("T")
 
 
 class BlockingCatalog(BlockingContext):
@@ -95,7 +92,7 @@ class BlockingCatalog(BlockingContext):
         thread, catalog = self._begun(self._timeout_s)
         return thread.run(lambda: catalog.when_changed(service, index=index), timeout_s)
 
-    def _read(self, read: Callable[[Catalog], T]) -> T:
+    def _read[T](self, read: Callable[[Catalog], T]) -> T:
         thread, catalog = self._begun(self._timeout_s)
         return thread.run(lambda: succeed(read(catalog)))
 

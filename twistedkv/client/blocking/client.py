@@ -5,9 +5,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from functools import partial
 from itertools import count
-from typing import Any, TypeVar, cast, overload
+from typing import Any, cast, overload
 from weakref import ref
 
+from google.protobuf.message import Message
 from twisted.internet.defer import Deferred
 
 from twistedkv.client.awaitable import Iteration, returns_deferred
@@ -37,14 +38,11 @@ from twistedkv.client.transport.channel import TIMEOUT_S
 from twistedkv.client.transport.endpoints import FileName, file_names
 from twistedkv.pb.keys import as_bytes
 from twistedkv.pb.kv_pb2 import KeyValue
-from twistedkv.pb.methods import TXN, Method, Q, R
+from twistedkv.pb.methods import TXN, Method
 from twistedkv.pb.rpc_pb2 import Compare, RequestOp, TxnRequest
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.durations import in_seconds
 from twistedkv.scheduling.reactor import Reactor
-
-T = TypeVar("T")
-Copy = TypeVar("Copy", bound=BlockingMirror | BlockingCatalog)
 
 
 class BlockingClient:
@@ -113,7 +111,7 @@ class BlockingClient:
     @overload
     def get_text(self, key: str | bytes) -> str | None: ...
     @overload
-    def get_text(self, key: str | bytes, default: T) -> str | T: ...
+    def get_text[T](self, key: str | bytes, default: T) -> str | T: ...
     def get_text(self, key: str | bytes, default: object = None) -> Any:
         """Return a key's value as a string, or ``default`` if the key does not exist.
 
@@ -352,7 +350,7 @@ class BlockingClient:
         """Like :meth:`mirror_text`, for values that are JSON."""
         return BlockingDecodedMirror(self.mirror, prefix, json.loads, on_change)
 
-    def mirror_settings(
+    def mirror_settings[T](
         self, prefix: str | bytes, kind: type[T], on_change: Callable[[T], object] | None = None
     ) -> BlockingSettingsMirror[T]:
         """Mirror the keys with a prefix into an object: ``kv.mirror_settings("shop/", Settings)``.
@@ -395,7 +393,7 @@ class BlockingClient:
 
     # --- other calls -------------------------------------------------------------------------------------------------
 
-    def call(self, method: Method[Q, R], request: Q) -> R:
+    def call[Q: Message, R: Message](self, method: Method[Q, R], request: Q) -> R:
         """Send a gRPC request that has no method of its own, and return the response. Streams are not supported.
 
         Args:
@@ -417,7 +415,7 @@ class BlockingClient:
     def __exit__(self, *exception: object) -> None:
         self.close()
 
-    def _run(self, call: Callable[[Client], Deferred[T]]) -> T:
+    def _run[T](self, call: Callable[[Client], Deferred[T]]) -> T:
         thread, client = self._connect()
 
         def begin() -> Deferred[T]:
@@ -453,7 +451,7 @@ class _LocalCopies:
     def __reduce__(self) -> tuple[object, ...]:
         return type(self), (self._opener,)  # Weak references cannot be pickled.
 
-    def add(self, copy: Copy) -> Copy:
+    def add[Copy: BlockingMirror | BlockingCatalog](self, copy: Copy) -> Copy:
         # The callback of a WeakValueDictionary is Python code, which would swallow a signal handler's exception.
         self._copies[id(copy)] = ref(copy, partial(self._copies.pop, id(copy)))
         return copy

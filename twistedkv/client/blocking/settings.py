@@ -1,7 +1,7 @@
 """Typed settings for programs without an event loop."""
 
 from collections.abc import Callable
-from typing import Generic, TypeVar, cast
+from typing import cast
 
 from twisted.internet.defer import Deferred
 
@@ -16,10 +16,8 @@ from twistedkv.client.settings.mirror import ValidatingMirror, passing_settings
 from twistedkv.client.settings.schema import settings_reader
 from twistedkv.pb.keys import as_bytes
 
-T = TypeVar("T")
 
-
-class BlockingValidatingMirror(BlockingMirror, Generic[T]):
+class BlockingValidatingMirror[T](BlockingMirror):
     """A :class:`BlockingMirror` that keeps a :class:`ValidatingMirror` in each process."""
 
     def __init__(
@@ -45,7 +43,7 @@ class BlockingValidatingMirror(BlockingMirror, Generic[T]):
         return ValidatingMirror(client.channel, as_bytes(self._prefix), self._read, on_change)
 
 
-class BlockingSettingsMirror(BlockingContext, Generic[T]):
+class BlockingSettingsMirror[T](BlockingContext):
     """A :class:`SettingsMirror` that starts, survives a fork and calls ``on_change`` as a :class:`BlockingMirror` does.
 
     Raises:

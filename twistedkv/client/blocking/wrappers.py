@@ -12,7 +12,7 @@ from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 from inspect import iscoroutine
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.logger import Logger
@@ -36,13 +36,10 @@ from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import Compare
 from twistedkv.scheduling.durations import in_seconds
 
-T = TypeVar("T")
-Wrapped = TypeVar("Wrapped", Changes, Lease, Lock, Leading, Registration)
-
 _log = Logger()
 
 
-class _Block(BlockingContext, Generic[Wrapped]):
+class _Block[Wrapped: (Changes, Lease, Lock, Leading, Registration)](BlockingContext):
     """An object that is used in a ``with`` statement, and stays with the process that has made it."""
 
     def __init__(self, thread: LoopThread, wrapped: Wrapped) -> None:
@@ -256,7 +253,7 @@ class BlockingLeading(_Block[Leading]):
         """
         return self._confirmed().revision
 
-    def run(self, work: Callable[[], T]) -> T:
+    def run[T](self, work: Callable[[], T]) -> T:
         """Call ``work`` while this program is the leader, and return its result.
 
         A thread cannot be cancelled, so ``work`` has to notice when the leadership is lost: it can check
@@ -461,7 +458,7 @@ class BlockingMirror(BlockingContext, Mapping[Any, bytes]):  # See Mirror for wh
         return mirror
 
 
-class BlockingDecodedMirror(BlockingContext, DecodingView[BlockingMirror, T]):
+class BlockingDecodedMirror[T](BlockingContext, DecodingView[BlockingMirror, T]):
     """A :class:`BlockingMirror` of text or JSON, whose keys are strings without the prefix."""
 
     def _acquire(self) -> None:

@@ -1,7 +1,7 @@
 """Mirrors whose values are text or JSON, and whose keys are strings without the prefix."""
 
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
-from typing import Generic, Protocol, Self, TypeVar
+from typing import Protocol, Self
 
 from twisted.logger import Logger
 
@@ -21,13 +21,10 @@ class _Raw(Protocol):
     def items(self) -> ItemsView[bytes, bytes]: ...
 
 
-V = TypeVar("V")
-Raw = TypeVar("Raw", bound=_Raw)
-
 _log = Logger()
 
 
-class DecodingView(Mapping[str, V], Generic[Raw, V]):
+class DecodingView[Raw: _Raw, V](Mapping[str, V]):
     """A view of a mirror that decodes a value on each read, so that the reader may change what it gets.
 
     A malformed value counts as missing, and is logged once: a typing error must not break each request of a program.
@@ -100,7 +97,7 @@ class DecodingView(Mapping[str, V], Generic[Raw, V]):
             return {}
 
 
-class DecodedMirror(DecodingView[Mirror, V]):
+class DecodedMirror[V](DecodingView[Mirror, V]):
     """A :class:`Mirror` of text or JSON, whose keys are strings without the prefix.
 
     A malformed value is logged, and counts as missing. Each read decodes the value again, so you may change the result.

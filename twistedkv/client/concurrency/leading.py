@@ -1,7 +1,7 @@
 """Leader election for long-running programs, which campaign again after each loss of leadership."""
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
@@ -19,8 +19,6 @@ from twistedkv.pb.keys import as_bytes, created_at
 from twistedkv.pb.rpc_pb2 import Compare
 from twistedkv.scheduling.backoff import jittered
 from twistedkv.scheduling.deferreds import first_of
-
-T = TypeVar("T")
 
 RESTART_S: Final = 1.0  # The delay before work that failed in an outage is called again.
 
@@ -73,7 +71,7 @@ class Leading(LeasedTask):
         return self._current().revision
 
     @waits_when_cancelled
-    async def run(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Call ``work`` while this program is the leader, and return its result.
 
         If the leadership is lost, ``work`` is cancelled, and is called again when this program is the leader again. It
@@ -153,7 +151,7 @@ class Leading(LeasedTask):
             self._election = None
             self._notify()
 
-    def _work_ended(self, result: T, working: Deferred[Any]) -> T:
+    def _work_ended[T](self, result: T, working: Deferred[Any]) -> T:
         self._working.remove(working)
         return result
 

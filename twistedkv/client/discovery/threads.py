@@ -4,16 +4,14 @@ import errno
 from collections.abc import Callable
 from contextlib import suppress
 from threading import Thread
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorFromThreads
 from twisted.python.failure import Failure
 
-T = TypeVar("T")
 
-
-def in_thread(reactor: IReactorFromThreads, function: Callable[[], T]) -> Deferred[T]:
+def in_thread[T](reactor: IReactorFromThreads, function: Callable[[], T]) -> Deferred[T]:
     """Call ``function`` in a new thread. Raises OSError with EAGAIN if the system allows no more threads."""
     outcome: Deferred[T] = Deferred()  # The Deferred ignores the result once it is cancelled.
 

@@ -10,12 +10,14 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
+
+from google.protobuf.message import Message
 
 from twistedkv.client.kv.grants import grant_lease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError, LeaseExistsError, PermissionDeniedError
-from twistedkv.pb.methods import DELETE_RANGE, LEASE_REVOKE, LEASE_TIME_TO_LIVE, PUT, Method, R
+from twistedkv.pb.methods import DELETE_RANGE, LEASE_REVOKE, LEASE_TIME_TO_LIVE, PUT, Method
 from twistedkv.pb.ownleases import is_own_lease, own_lease_id
 from twistedkv.pb.rpc_pb2 import (
     DeleteRangeRequest,
@@ -26,8 +28,6 @@ from twistedkv.pb.rpc_pb2 import (
     PutResponse,
 )
 from twistedkv.scheduling.durations import in_whole_seconds
-
-Write = TypeVar("Write", PutRequest, DeleteRangeRequest)
 
 # After these errors a write may still be carried out. Revoking its lease would then delete the key.
 _UNDECIDED: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.UNKNOWN, Code.INTERNAL)
@@ -103,7 +103,7 @@ async def _grant(channel: Channel, key: bytes, ttl_s: int) -> int:
             return (await grant_lease(channel, request))[0].ID
 
 
-async def _write_with_previous(
+async def _write_with_previous[Write: (PutRequest, DeleteRangeRequest), R: Message](
     channel: Channel, method: Method[Write, R], request: Write, max_wait_s: float = inf
 ) -> R:
     """Make a write, and ask for the key's previous state, unless the user may only write."""

@@ -3,13 +3,11 @@
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from math import inf
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from twistedkv.pb.keys import as_bytes
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnResponse
-
-T = TypeVar("T")
 
 _MAX_TXN_BYTES: Final = 1 << 20  # Servers accept 1.5 MiB by default.
 _OPERATION_BYTES: Final = 24  # The most that an operation adds to its key or its change: tags, lengths and a revision.
@@ -156,7 +154,7 @@ class Outcome:
         return self.succeeded
 
 
-def split_into_txns(
+def split_into_txns[T](
     changes: Iterable[T], size_of: Callable[[T], int], max_changes: int, max_request_bytes: float = inf
 ) -> Iterator[list[T]]:
     """Group changes so that each group fits into one transaction. ``size_of`` returns their sizes in bytes."""

@@ -4,7 +4,7 @@ import json
 import warnings
 from collections.abc import Callable
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from twisted.internet.task import deferLater
 
@@ -16,8 +16,6 @@ from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import Compare, PutRequest, RequestOp, TxnRequest
 from twistedkv.scheduling.backoff import backoff_s
-
-T = TypeVar("T")
 
 _ATTEMPTS: Final = 100
 # The upper limit of the pause after the first conflict. It doubles with each further conflict.
@@ -37,7 +35,7 @@ def to_json(value: object) -> bytes:
     return json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
 
 
-def decoded(key: str | bytes, value: bytes, decode: Callable[[bytes], T]) -> T:
+def decoded[T](key: str | bytes, value: bytes, decode: Callable[[bytes], T]) -> T:
     """Decode a value. The ValueError for a malformed one names its key."""
     try:
         return decode(value)
@@ -50,7 +48,7 @@ def as_text(key: str | bytes) -> str:
     return as_bytes(key).decode(errors="replace")
 
 
-def on_json(key: str | bytes, function: Callable[[T], T], default: T) -> Callable[[bytes | None], bytes]:
+def on_json[T](key: str | bytes, function: Callable[[T], T], default: T) -> Callable[[bytes | None], bytes]:
     """Adapt a function of JSON values to stored bytes.
 
     Each call gets its own copy of the default, and may change it.

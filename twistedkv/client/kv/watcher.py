@@ -5,7 +5,7 @@ Source: etcd ``client/v3/watch.go``.
 
 from collections.abc import Callable, Coroutine
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from twisted.internet.defer import CancelledError, Deferred, TimeoutError
 from twisted.internet.task import deferLater
@@ -34,8 +34,6 @@ from twistedkv.pb.rpc_pb2 import (
     WatchResponse,
 )
 from twistedkv.scheduling.backoff import Backoff
-
-T = TypeVar("T")
 
 _FIRST_PAUSE_S: Final = 0.05  # The first pause between attempts to resume. It doubles with each attempt.
 _LONGEST_PAUSE_S: Final = 1.0
@@ -175,7 +173,7 @@ class Watcher:
                     return complete
         raise StopAsyncIteration
 
-    async def _call(self, call: Coroutine[Any, Any, T]) -> T:
+    async def _call[T](self, call: Coroutine[Any, Any, T]) -> T:
         """Wait for a call that :meth:`cancel` ends."""
         self._calling = calling = Deferred.fromCoroutine(call)
         try:

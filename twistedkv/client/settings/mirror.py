@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Generic, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 from twisted.logger import Logger
 
@@ -16,8 +16,6 @@ from twistedkv.client.settings.tree import InvalidSettingsError, SettingFindings
 from twistedkv.client.transport.channel import Channel
 from twistedkv.pb.kv_pb2 import Event
 
-T = TypeVar("T")
-
 _log = Logger()
 
 
@@ -28,12 +26,12 @@ class _SettingsChange(Change):
     settings: Any
 
 
-def passing_settings(on_change: Callable[[T], object] | None) -> Callable[[Change], object] | None:
+def passing_settings[T](on_change: Callable[[T], object] | None) -> Callable[[Change], object] | None:
     """Adapt a program's callback to a :class:`ValidatingMirror`."""
     return None if on_change is None else lambda change: on_change(cast(_SettingsChange, change).settings)
 
 
-class ValidatingMirror(Mirror, Generic[T]):
+class ValidatingMirror[T](Mirror):
     """A mirror that creates an object from its keys at each revision, and reports one change for each new object."""
 
     _settings: T  # This is set before the mirror can be read.
@@ -141,7 +139,7 @@ class ValidatingMirror(Mirror, Generic[T]):
         self._problems = problems
 
 
-class SettingsMirror(Generic[T]):
+class SettingsMirror[T]:
     """The keys with a prefix as a dataclass or a pydantic model, up to date until the ``async with`` block ends.
 
     Each change creates a new object, and the changes of a transaction appear together. While any key is invalid, the

@@ -13,7 +13,6 @@ from typing import (
     Any,
     Final,
     Protocol,
-    TypeVar,
     Union,
     cast,
     get_args,
@@ -25,7 +24,6 @@ from typing import (
 from twistedkv.client.settings.scalars import choices_of, plain_value, scalar_reader
 from twistedkv.client.settings.tree import InvalidSettingsError, SettingNode, find_members
 
-T = TypeVar("T")
 Reader = Callable[[SettingNode], Any]
 
 _SEQUENCES: Final = {list: list, abc.Sequence: list, tuple: tuple, set: set, abc.Set: set, frozenset: frozenset}
@@ -40,7 +38,7 @@ class _PydanticError(Protocol):
     def error_count(self) -> int: ...
 
 
-def settings_reader(kind: type[T]) -> Callable[[SettingNode], T]:
+def settings_reader[T](kind: type[T]) -> Callable[[SettingNode], T]:
     """Return a function that creates an instance, or raises :class:`InvalidSettingsError`.
 
     Raises:
@@ -248,7 +246,7 @@ class _InputBuilder(_ReaderBuilder):
         return read
 
 
-def _read_all(reads: Iterable[Callable[[], T]]) -> list[T]:
+def _read_all[T](reads: Iterable[Callable[[], T]]) -> list[T]:
     """Return the results, or raise one error with the problems of all."""
     values, problems = [], {}
     for read in reads:

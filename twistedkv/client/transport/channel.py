@@ -5,8 +5,9 @@ from copy import copy
 from functools import partial
 from math import inf
 from random import Random, SystemRandom
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
+from google.protobuf.message import Message
 from twisted.internet.defer import CancelledError, TimeoutError
 from twisted.internet.task import deferLater
 
@@ -38,7 +39,7 @@ from twistedkv.errors import (
     error_of,
 )
 from twistedkv.pb import methods
-from twistedkv.pb.methods import AUTHENTICATE, MEMBER_LIST, Method, Q, R
+from twistedkv.pb.methods import AUTHENTICATE, MEMBER_LIST, Method
 from twistedkv.pb.rpc_pb2 import AuthenticateRequest, MemberListRequest, RangeRequest
 from twistedkv.protocols.grpc.client import DEFAULT_LIMITS, MessageLimits, Metadata
 from twistedkv.protocols.sockets.writebatch import WriteBatch
@@ -75,7 +76,6 @@ _MEMBER_METHODS: Final = frozenset(
     | {methods.MOVE_LEADER, methods.INSPECT, methods.REHEARSE}
 )
 
-T = TypeVar("T")
 
 FindCertificates = Callable[[Sequence[Endpoint]], tuple[Sequence[Endpoint], TLSConfig] | None]
 
@@ -198,7 +198,7 @@ class Channel:
         single.renewer = CertificateRenewer(single, self._files, self.reactor)
         return single
 
-    async def unary(
+    async def unary[Q: Message, R: Message](
         self,
         method: Method[Q, R],
         request: Q,
@@ -248,7 +248,9 @@ class Channel:
                     raise
             refusals += 1
 
-    async def stream(self, method: Method[Q, R], require_leader: bool = False) -> StreamingCall[Q, R]:
+    async def stream[Q: Message, R: Message](
+        self, method: Method[Q, R], require_leader: bool = False
+    ) -> StreamingCall[Q, R]:
         """Start a streaming call on a server that can be reached.
 
         Args:
@@ -314,7 +316,9 @@ class Channel:
         self._members.update(self.endpoints, response)
         await self._selector.update(self.known_endpoints)
 
-    def _stream_error(self, method: Method[Q, R], client: GrpcClient, code: int, text: str) -> KVError:
+    def _stream_error[Q: Message, R: Message](
+        self, method: Method[Q, R], client: GrpcClient, code: int, text: str
+    ) -> KVError:
         """Return the error for a failed stream, after taking account of it for the next calls."""
         if self._closed:
             return _closed_error()
@@ -327,7 +331,7 @@ class Channel:
             selector.use_next(selector.current)
         return error
 
-    def _abandon(self, method: Method[Q, R], client: GrpcClient) -> None:
+    def _abandon[Q: Message, R: Message](self, method: Method[Q, R], client: GrpcClient) -> None:
         """Handle a stream on this connection that has got no answer in time."""
         self._doubt_token(client)
         for link in self._selector.links:
@@ -343,10 +347,10 @@ class Channel:
         if self._login is not None and self._token and client is not self._token_source:
             self._is_token_doubted, self._has_local_timeout = True, is_local
 
-    def _selector_for(self, method: Method[Q, R]) -> LinkSelector:
+    def _selector_for[Q: Message, R: Message](self, method: Method[Q, R]) -> LinkSelector:
         return self._selector.for_member_calls if method in _MEMBER_METHODS else self._selector
 
-    async def _try_all(
+    async def _try_all[T, Q: Message, R: Message](
         self,
         ask: Callable[[GrpcClient, Metadata], Awaitable[T]],
         method: Method[Q, R],
@@ -543,7 +547,7 @@ class _Search:
         return isinstance(error, WRONG_SERVER)
 
 
-def _is_local(method: Method[Q, R], request: Q | None) -> bool:
+def _is_local[Q: Message, R: Message](method: Method[Q, R], request: Q | None) -> bool:
     """Whether a member answers the call without a quorum."""
     if isinstance(request, MemberListRequest):
         return not request.linearizable

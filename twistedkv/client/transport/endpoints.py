@@ -6,7 +6,7 @@ import ssl
 import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from twistedkv.errors import UNKNOWN_AUTHORITY, Code, KVError
 from twistedkv.files.home import expand_home
@@ -16,7 +16,7 @@ if TYPE_CHECKING:  # Twisted is slow to import, and single calls of the command 
 
     from twistedkv.scheduling.reactor import Reactor
 
-FileName: TypeAlias = str | os.PathLike[str] | None
+type FileName = str | os.PathLike[str] | None
 
 DEFAULT_PORT: Final = 2379
 LOOPBACK_HOSTS: Final = ("127.0.0.1", "::1", "localhost")

@@ -1,7 +1,7 @@
 """Makes the same call to several servers, instead of to any one of them."""
 
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import Code, KVError, RPCError
@@ -9,12 +9,11 @@ from twistedkv.errors import Code, KVError, RPCError
 if TYPE_CHECKING:  # This module is slow to import.
     from twistedkv.client.transport.channel import Channel
 
-T = TypeVar("T")
 
-Answers = list[tuple[Endpoint, T]]
+type Answers[T] = list[tuple[Endpoint, T]]
 
 
-async def ask_all(
+async def ask_all[T](
     channel: Channel,
     endpoints: Iterable[Endpoint],
     ask: Callable[[Channel], Awaitable[T]],

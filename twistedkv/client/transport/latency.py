@@ -14,14 +14,15 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from math import inf
 from random import Random
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
+from google.protobuf.message import Message
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from twistedkv.errors import KVError
-from twistedkv.pb.methods import DELETE_RANGE, LEASE_GRANT, MEMBER_LIST, PUT, RANGE, TXN, Method, Q, R
+from twistedkv.pb.methods import DELETE_RANGE, LEASE_GRANT, MEMBER_LIST, PUT, RANGE, TXN, Method
 from twistedkv.pb.rpc_pb2 import MemberListRequest
 from twistedkv.scheduling.backoff import Backoff
 from twistedkv.scheduling.deferreds import all_of
@@ -56,8 +57,6 @@ _CALM_S: Final = 3600.0  # After this long without a reason to compare, the paus
 
 _log = Logger()
 
-T = TypeVar("T")
-
 
 class MonitoredChannel(Protocol):
     """The interface that a :class:`LatencyMonitor` needs of its channel."""
@@ -68,7 +67,9 @@ class MonitoredChannel(Protocol):
     def only(self, endpoint: Endpoint, wait_for_ready: bool) -> AbstractAsyncContextManager[MonitoredChannel]:
         """A channel to one server."""
 
-    async def unary(self, method: Method[Q, R], request: Q, timeout_s: float, *, on_send: Callable[[], None]) -> R:
+    async def unary[Q: Message, R: Message](
+        self, method: Method[Q, R], request: Q, timeout_s: float, *, on_send: Callable[[], None]
+    ) -> R:
         """Make a call."""
 
 
@@ -121,7 +122,7 @@ class LatencyMonitor:
         # Load follows the clients, so their next server may soon look just as slow.
         self._after_moving = Backoff(600, 86_400, channel.random)
 
-    def timed(self, call: Awaitable[T], now_s: float, allowance_s: float = 0) -> Awaitable[T]:
+    def timed[T](self, call: Awaitable[T], now_s: float, allowance_s: float = 0) -> Awaitable[T]:
         """Return what to await instead of ``call``. ``allowance_s`` is how long a server may delay it on purpose."""
         if now_s < self._next_sample_s or len(self._selector.links) == 1:
             return call
@@ -134,7 +135,7 @@ class LatencyMonitor:
             comparing.cancel()
             await comparing
 
-    async def _sample(self, call: Awaitable[T], began_s: float, limit_s: float) -> T:
+    async def _sample[T](self, call: Awaitable[T], began_s: float, limit_s: float) -> T:
         clock, link, before_bytes = self._clock, self._selector.current, self.traffic_bytes
         self._next_sample_s = inf
         late_s: list[float] = []

@@ -9,7 +9,7 @@ import ssl
 from collections.abc import Callable, Coroutine, Sequence
 from copy import copy
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from twisted.internet.defer import CancelledError, Deferred, DeferredQueue, TimeoutError, fail, succeed
 from twisted.logger import Logger
@@ -41,8 +41,6 @@ _SHORT_HEAD_START_S: Final = 0.025
 
 _log = Logger()
 
-T = TypeVar("T")
-
 
 class LinkOwner(Protocol):
     """The interface that a :class:`ServerLink` needs of its channel."""
@@ -66,7 +64,7 @@ class LinkOwner(Protocol):
         """Start to use certificates that did not exist before. Returns whether there are any."""
 
 
-class SharedAttempt(Generic[T]):
+class SharedAttempt[T]:
     """Work that concurrent calls wait for together. It continues if they give up."""
 
     def __init__(self) -> None:

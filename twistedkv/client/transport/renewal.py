@@ -15,10 +15,12 @@ from pathlib import Path
 from time import time as wall_time  # noqa: TID251 - it is compared with the time of a file
 from typing import TYPE_CHECKING, Final, Protocol
 
+from google.protobuf.message import Message
+
 from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import KVError
 from twistedkv.pb.certificates_pb2 import RenewRequest, RenewResponse
-from twistedkv.pb.methods import RENEW, Method, Q, R
+from twistedkv.pb.methods import RENEW, Method
 from twistedkv.protocols.tls.certificates import OUR_AUTHORITY
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.spiffe import has_spiffe_id
@@ -43,7 +45,7 @@ _IRREPLACEABLE: Final = (errno.EBUSY, errno.EROFS, errno.EACCES)
 class RenewableChannel(Protocol):
     """The interface that a :class:`CertificateRenewer` needs of its channel."""
 
-    async def unary(self, method: Method[Q, R], request: Q) -> R:
+    async def unary[Q: Message, R: Message](self, method: Method[Q, R], request: Q) -> R:
         """Make a call."""
 
     def reconnect(self) -> None:

@@ -2,21 +2,21 @@
 
 from collections import deque
 from collections.abc import Callable
-from typing import Final, Generic
+from typing import Final
 
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 from twisted.internet.defer import CancelledError, Deferred
 
 from twistedkv.client.transport.connection import GrpcClient
 from twistedkv.client.transport.refusals import with_denied_keys
 from twistedkv.errors import KVError
-from twistedkv.pb.methods import Method, Q, R
+from twistedkv.pb.methods import Method
 from twistedkv.protocols.grpc.client import DEFAULT_LIMITS, ClientStream, MessageLimits, Metadata
 
 _MAX_UNREAD: Final = 16  # With this many unread messages, flow control stops the server.
 
 
-class StreamingCall(Generic[Q, R]):
+class StreamingCall[Q: Message, R: Message]:
     """A streaming call. Iterate over it for the responses: ``async for response in stream``.
 
     The iteration ends when the server ends the stream, and raises a :class:`KVError` if it ends with an error.

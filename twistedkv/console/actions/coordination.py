@@ -9,7 +9,7 @@ A lock of Consul's API is a queue of one key, ``consul/key-locks/KEY``, which is
 
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import orjson
 from twisted.internet.defer import DeferredSemaphore, FirstError, gatherResults
@@ -33,8 +33,6 @@ _CALLS_AT_ONCE: Final = 20
 _MAX_LISTED: Final = 20
 # Longer queues are only counted, because etcd reads all keys with their values to find the oldest keys.
 _MAX_QUEUE: Final = 5_000
-
-T = TypeVar("T")
 
 
 async def read_leases(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
@@ -178,7 +176,7 @@ def _queue_range(name: bytes, **options: Any) -> pb.RangeRequest:
     return pb.RangeRequest(key=prefix, range_end=prefix_end(prefix), sort_order=order, sort_target=target, **options)
 
 
-async def _for_each(items: Iterable[T], read: Callable[[T], Coroutine[Any, Any, object]]) -> list[object]:
+async def _for_each[T](items: Iterable[T], read: Callable[[T], Coroutine[Any, Any, object]]) -> list[object]:
     """Call ``read`` for all items, a few at a time, and return the results in order."""
     slots = DeferredSemaphore(_CALLS_AT_ONCE)
     running = [slots.run(read, item) for item in items]

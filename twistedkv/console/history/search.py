@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import Enum
 from functools import partial
 from heapq import heappop, heappush
-from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 from twisted.internet.defer import Deferred, TimeoutError
 from twisted.internet.interfaces import IReactorTime
@@ -32,7 +32,6 @@ _LARGE_WINDOW: Final = 100_000
 SLICE: Final = 2000  # This many events or revisions are handled between two pauses.
 PAUSE_S: Final = 0.001
 
-T = TypeVar("T")
 KeyRange = tuple[bytes, bytes]
 
 
@@ -65,11 +64,8 @@ class RevisionSummary(Protocol):
         """Take the next event."""
 
 
-S = TypeVar("S", bound=RevisionSummary)
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SearchTopic(Generic[S]):
+class SearchTopic[S: RevisionSummary]:
     """Selects and summarizes the events that a history search looks for.
 
     Attributes:
@@ -85,7 +81,7 @@ class SearchTopic(Generic[S]):
     only_deletions: bool = False
 
 
-class HistorySearch(Generic[S]):
+class HistorySearch[S: RevisionSummary]:
     """A backward search through the history. Call :meth:`begin`, and then go through :meth:`windows`.
 
     Attributes:
@@ -229,7 +225,7 @@ class HistorySearch(Generic[S]):
                 await window.take(keys, events)
 
 
-class _Window(Generic[S]):
+class _Window[S: RevisionSummary]:
     """The summaries of the newest ``kept`` revisions among those that it gets, in any order.
 
     Attributes:
@@ -274,7 +270,7 @@ class _Window(Generic[S]):
         return revision >= self.first
 
 
-async def slices_of(items: Sequence[T], clock: IReactorTime) -> AsyncGenerator[Sequence[T], None]:
+async def slices_of[T](items: Sequence[T], clock: IReactorTime) -> AsyncGenerator[Sequence[T], None]:
     """The items in slices, with pauses in which a member that serves the console has time for other clients."""
     for start in range(0, len(items), SLICE):
         if start:

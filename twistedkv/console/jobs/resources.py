@@ -6,7 +6,7 @@ written to a temporary file, where their values would not be encrypted.
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from twisted.internet.defer import Deferred, DeferredSemaphore
 from twisted.internet.threads import deferToThreadPool
@@ -21,8 +21,6 @@ MAX_PLANS_BYTES: Final = 192_000_000  # The limit for all plans that are being m
 # The size of a plan includes its receipt, so the latest receipt always fits.
 MAX_RECEIPTS_BYTES: Final = MAX_PLAN_BYTES
 _MAX_THREADS: Final = 2  # The reactor needs the other threads of its pool to resolve names.
-
-T = TypeVar("T")
 
 
 class BusyError(KVError):
@@ -98,7 +96,7 @@ class JobResources:
         self.receipts = MemoryBudget(receipts_bytes, receipts_bytes)
         self._threads = DeferredSemaphore(_MAX_THREADS)
 
-    async def in_thread(self, reactor: Reactor, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, reactor: Reactor, work: Callable[[], T]) -> T:
         """Run slow work beside the reactor. If the caller is cancelled, the thread counts until the work has ended."""
 
         def release(outcome: T | Failure) -> T | Failure:

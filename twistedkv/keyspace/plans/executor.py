@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import blake2b
-from typing import Final, TypeVar
+from typing import Final
 
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
@@ -29,8 +29,6 @@ from twistedkv.scheduling.deferreds import all_of
 
 TIMEOUT_S: Final = 30.0  # How long to retry while the cluster does not answer, such as during an election.
 _PAUSE_S: Final = 0.5  # The pause between two attempts.
-
-T = TypeVar("T")
 
 
 class PlanStoppedError(RPCError):
@@ -253,7 +251,7 @@ class PlanExecutor:
         reader = RangeReader.between(self._channel, run[0], run[-1] + b"\0", revision, keys_only=True)
         return [pair.key async for pair in reader.pairs()]
 
-    async def _retrying(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def _retrying[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Repeat an attempt while the cluster does not answer, for :data:`TIMEOUT_S`."""
         reactor = self._channel.reactor
         until_s = reactor.seconds() + TIMEOUT_S

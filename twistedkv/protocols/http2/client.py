@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.connection import HTTP2Connection
@@ -12,10 +12,8 @@ from twistedkv.protocols.http2.streams import HTTP2Stream
 
 _SHOWN_DEBUG_BYTES: Final = 256
 
-H = TypeVar("H")  # The type of parsed headers, which the subclass defines.
 
-
-class ClientConnection(HTTP2Connection[H]):
+class ClientConnection[H](HTTP2Connection[H]):
     """The client side of an HTTP/2 connection: we open streams, and the peer responds."""
 
     def __init__(self, limits: HTTP2Limits) -> None:

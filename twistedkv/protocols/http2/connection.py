@@ -7,7 +7,7 @@ by frame. Server push, priorities and CONNECT are not supported.
 """
 
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from mypy_extensions import mypyc_attr
 
@@ -27,12 +27,10 @@ _RESET_IDS: Final = 256
 _QUICK_FLAGS: Final = {frames.HEADERS: frames.END_HEADERS, frames.DATA: frames.END_STREAM}
 _UNPACK_HEAD: Final = HEAD.unpack_from
 
-H = TypeVar("H")  # The type of parsed headers, which the subclass defines.
-
 
 @mypyc_attr(allow_interpreted_subclasses=True)  # The client is not compiled.
-class HTTP2Connection(Generic[H]):
-    """One side of an HTTP/2 connection.
+class HTTP2Connection[H]:
+    """One side of an HTTP/2 connection. ``H`` is the type of parsed headers, which the subclass defines.
 
     Attributes:
         closing: if true, close the transport after writing the result of :meth:`take_output`.

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.connection import HTTP2Connection
@@ -12,8 +12,6 @@ from twistedkv.protocols.http2.limits import RESET_POINTS, HTTP2Limits
 from twistedkv.protocols.http2.streams import HTTP2Stream
 from twistedkv.protocols.parts import PIECE_BYTES
 
-H = TypeVar("H")  # The type of parsed headers, which the subclass defines.
-
 _DRAIN_PING: Final = b"draining"
 _KEEPALIVE_PING: Final = bytes(8)  # grpc-go uses the same payload.
 _BANDWIDTH_PING: Final = bytes((2, 4, 16, 16, 9, 14, 7, 7))  # Source: grpc-go internal/transport/bdp_estimator.go.
@@ -21,7 +19,7 @@ _BANDWIDTH_ACK: Final = frames.ping(_BANDWIDTH_PING, ack=True)
 _DRAIN_TIMEOUT_S: Final = 1.0  # How long to wait for the answer to the ping in go_away.
 
 
-class ServerConnection(HTTP2Connection[H]):
+class ServerConnection[H](HTTP2Connection[H]):
     """The server side of an HTTP/2 connection: the peer opens streams, and we respond.
 
     To estimate the bandwidth, grpc-go sends a ping whenever it receives data and its last ping is answered. A prompt

@@ -1,7 +1,7 @@
 """Checks of all connections of a port, in which one connection's error does not affect the others."""
 
 from collections.abc import Callable, Iterable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from twisted.logger import Logger
 
@@ -15,10 +15,9 @@ class AbortableConnection(Protocol):
         """Close the connection, and discard its output."""
 
 
-Connection = TypeVar("Connection", bound=AbortableConnection)
-
-
-def sweep(connections: Iterable[Connection], check: Callable[[Connection], object]) -> None:
+def sweep[Connection: AbortableConnection](
+    connections: Iterable[Connection], check: Callable[[Connection], object]
+) -> None:
     """Call ``check`` for each connection. If it raises an exception, log that and close only this connection."""
     for connection in list(connections):  # Iterate over a copy, because a check may close its connection.
         try:

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from twisted.internet.address import IPv4Address, IPv6Address
 from twisted.internet.defer import CancelledError, Deferred, succeed
@@ -63,11 +63,10 @@ CHUNK_BYTES: Final = 65536
 
 _log = Logger()
 
-Context = TypeVar("Context")
 Wrap = Callable[[ssl.MemoryBIO, ssl.MemoryBIO], ssl.SSLObject]
 
 
-class ReloadingContext(Generic[Context]):
+class ReloadingContext[Context]:
     """A TLS context that is reloaded when its files change. If it cannot be loaded, the old one stays in use."""
 
     def __init__(self, config: TLSConfig, clock: IReactorTime, build: Callable[[], Context]) -> None:

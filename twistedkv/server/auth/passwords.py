@@ -27,7 +27,7 @@ from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
 from threading import Thread, get_native_id
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import bcrypt
 from twisted.internet.defer import Deferred, DeferredSemaphore, fail, maybeDeferred
@@ -54,7 +54,6 @@ _MAX_REMEMBERED: Final = 1024  # The maximum number of users with a cached diges
 _KEY_BYTES: Final = 32
 # This is added to the reactor's niceness. More would make logins wait for seconds on a busy machine.
 _NICENESS: Final = 5
-_T = TypeVar("_T")
 
 _log = Logger()
 
@@ -145,7 +144,7 @@ class PasswordHasher:
     def _is_queue_full(self) -> bool:
         return len(self._threads.waiting) >= MAX_QUEUED
 
-    def _stop_waiting(self, result: _T, caller_bytes: int) -> _T:
+    def _stop_waiting[T](self, result: T, caller_bytes: int) -> T:
         self.waiting_bytes -= caller_bytes
         return result
 

@@ -10,7 +10,7 @@ Sources: etcd ``server/etcdserver/{bootstrap,cluster_util}.go``. Unlike etcd, th
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IResolver
@@ -52,7 +52,6 @@ from twistedkv.storage.wal.format import RecoveredLog
 ANSWER_TIMEOUT_S: Final = 3.0
 
 _log = Logger()
-_T = TypeVar("_T")
 
 
 async def bootstrap_or_join(
@@ -230,12 +229,12 @@ async def _ask_all(dialer: PeerDialer, url: MemberURL, everything: bool) -> Runn
         connection.close()
 
 
-async def _ask(
+async def _ask[T](
     connection: PersistentConnection,
     url: MemberURL,
     path: str,
-    read: Callable[[str, bytes], _T],
-) -> _T | None:
+    read: Callable[[str, bytes], T],
+) -> T | None:
     """Send a GET request, and return ``read(cluster_id, body)``; ``None`` if there is no valid answer."""
     try:
         reply = await connection.ask(partial(get_request, path), ANSWER_TIMEOUT_S)

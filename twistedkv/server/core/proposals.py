@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.interfaces import IReactorTime
@@ -53,8 +53,6 @@ from twistedkv.state.apply import Applier
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.operations import Transaction
 from twistedkv.state.v2.requests import ValueSet, encode_entry, is_v2_entry
-
-T = TypeVar("T")
 
 MAX_PENDING_BYTES = 64 << 20  # New requests are refused while those not proposed yet exceed this size.
 MAX_WAITING_BYTES = 128 << 20  # The same limit for all requests without an answer, including those sent to the leader.
@@ -419,7 +417,7 @@ class Proposer:
             return waiter.deferred
         return waiter.deferred.addCallback(self.after_leader)
 
-    def after_leader(self, result: T) -> Deferred[T]:
+    def after_leader[T](self, result: T) -> Deferred[T]:
         """Return the result of an applied request once the leader has committed it, too.
 
         Members check permissions, quotas and alarms without a read index, so the leader must know a change of these

@@ -27,7 +27,7 @@ from collections.abc import Callable, Hashable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -38,9 +38,6 @@ from twistedkv.protocols.limitlog import caused_by
 from twistedkv.protocols.rpc import Call, CallPeer
 from twistedkv.scheduling.fairness import Client
 from twistedkv.scheduling.slices import Steps
-
-K = TypeVar("K", bound=Hashable)
-T = TypeVar("T")
 
 TINY_READ_BYTES = 16 << 10  # A read that needs at most this much does not wait for small ones either.
 TINY_READS_BYTES = 64 << 20  # The limit for a member's tiny reads that are running or unread.
@@ -96,7 +93,7 @@ class ReadCall(Protocol):
         """Discard what the client has not read."""
 
 
-class MemoryAccount(Generic[K]):
+class MemoryAccount[K: Hashable]:
     """Tracks the bytes that each item holds, in the order in which the items were added."""
 
     def __init__(self) -> None:
@@ -481,14 +478,16 @@ class ReadMemory:
         if response_bytes > limit.max_read_bytes and response_bytes > limit.free_bytes() + limit.size_bytes // 8:
             raise ResponseTooLargeError
 
-    def guarded(self, reservation: ReadReservation, steps: Steps[T]) -> Steps[T]:
+    def guarded[T](self, reservation: ReadReservation, steps: Steps[T]) -> Steps[T]:
         """The steps of a read, which end with ResponseTooLargeError if it is large and the memory is running out.
 
         This covers what no count shows in advance, such as the memory for sorting or for the keys of an old revision.
         """
         return within_memory(self.limit, steps, lambda: reservation.wanted_bytes) if self.limit.is_limited else steps
 
-    def run(self, call: ReadCall, estimate: Callable[[], int], read: Callable[[ReadReservation], Steps[T]]) -> Steps[T]:
+    def run[T](
+        self, call: ReadCall, estimate: Callable[[], int], read: Callable[[ReadReservation], Steps[T]]
+    ) -> Steps[T]:
         """Run a read when it has its turn.
 
         Args:
@@ -511,7 +510,7 @@ class ReadMemory:
         self.large.stop()
 
 
-def within_memory(limit: MemoryLimit, steps: Steps[T], size: Callable[[], int]) -> Steps[T]:
+def within_memory[T](limit: MemoryLimit, steps: Steps[T], size: Callable[[], int]) -> Steps[T]:
     """Run ``steps``, but raise ResponseTooLargeError if their ``size`` in bytes is large and the memory runs out."""
     margin_bytes, reserve_bytes, most_free_bytes = limit.margin_bytes, limit.reserve_bytes(size()), 0
     with closing(steps):

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import chain, islice, pairwise
 from struct import Struct
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -49,8 +49,6 @@ from twistedkv.storage.backend import (
 )
 from twistedkv.storage.mvcc.encoding import REVISION
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION
-
-T = TypeVar("T")
 
 BATCH_ROWS: Final = 2_048  # This is a multiple of the rows in one SQL statement.
 BATCH_BYTES: Final = 4 << 20  # A batch ends at either limit.
@@ -401,7 +399,7 @@ def _without_key(revision: int) -> RevisionRow:
     return RevisionRow(revision, b"", 0, 0, 0, b"", False)
 
 
-def _parsed(bucket: str, key: bytes, parse: Callable[[bytes], T], value: bytes) -> T:
+def _parsed[T](bucket: str, key: bytes, parse: Callable[[bytes], T], value: bytes) -> T:
     try:
         return parse(value)
     except (DecodeError, ValueError, RecursionError) as error:

@@ -5,7 +5,7 @@ does not lead refuses both requests, because it does not know when leases expire
 """
 
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 from twisted.internet.defer import Deferred, TimeoutError
@@ -20,8 +20,6 @@ from twistedkv.server.lease.keys import LeaseKeys
 from twistedkv.server.lease.peerclient import NOT_FOUND, PROTOBUF
 from twistedkv.server.lease.primary import NotPrimaryError, PrimaryLessor
 from twistedkv.server.peersite import PeerRequest
-
-T = TypeVar("T")
 
 APPLY_TIMEOUT_S: Final = 1.0  # The longest wait for committed entries to be applied (etcd http.go, applyTimeout).
 ENDED_TIMEOUT_S: Final = 10.0  # The longest wait for an expired lease to be revoked. The other member gives up earlier.
@@ -66,7 +64,7 @@ class LeaseSite:
             remaining = remaining._replace(keys=await self._keys.copy_existing(request.ID))
         return await self._slicer.run(remaining.encode_internal(self._slicer.size))
 
-    def _in_time(self, waiting: Coroutine[Any, Any, T]) -> Deferred[T]:
+    def _in_time[T](self, waiting: Coroutine[Any, Any, T]) -> Deferred[T]:
         return Deferred.fromCoroutine(waiting).addTimeout(APPLY_TIMEOUT_S, self._reactor)
 
 

@@ -8,14 +8,11 @@ from collections.abc import Callable
 from functools import partial
 from queue import SimpleQueue
 from threading import RLock, Thread
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.interfaces import IReactorFromThreads
 from twisted.python.failure import Failure
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class WorkerStoppedError(Exception):
@@ -49,7 +46,7 @@ class StorageWorker:
         self._thread = Thread(target=self._work, name=self._name, daemon=True)
         self._thread.start()
 
-    def run(self, blocking: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Deferred[T]:
+    def run[**P, T](self, blocking: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Deferred[T]:
         """Call ``blocking`` on the storage thread, after all earlier calls.
 
         The Deferred fires with its result or failure.
@@ -104,7 +101,7 @@ class StorageWorker:
         return True
 
 
-def _deliver(deferred: Deferred[T], result: T | Failure) -> None:
+def _deliver[T](deferred: Deferred[T], result: T | Failure) -> None:
     if deferred.called:  # The Deferred was cancelled while the call was running.
         return
     if isinstance(result, Failure):

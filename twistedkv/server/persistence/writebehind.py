@@ -7,7 +7,6 @@ one is written. Runs on the reactor's thread; the blocking calls run on the stor
 from collections.abc import Callable
 from dataclasses import dataclass
 from time import perf_counter
-from typing import ParamSpec, TypeVar
 
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -22,9 +21,6 @@ from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.storage.backend import Backend, BackendError, Batch
 from twistedkv.storage.capabilities import Capabilities
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 # A v2 key that changes several times within the delay is written only once. With 0.1 s, v2 sets were a tenth slower.
 DELAY_S = 1.0  # The longest time that a change stays in the buffer.
@@ -115,7 +111,7 @@ class WriteBehind:
         self._write_if_due()
         return written
 
-    def run_after_flush(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Deferred[T]:
+    def run_after_flush[**P, T](self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Deferred[T]:
         """Run ``function`` on the storage thread after writing the buffer. Calls keep their order."""
         return self.flush().addCallback(lambda _: self.worker.run(function, *args, **kwargs))
 

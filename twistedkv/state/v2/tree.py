@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import wraps
 from itertools import islice, takewhile
 from operator import attrgetter
-from typing import Concatenate, Final, ParamSpec
+from typing import Concatenate, Final
 
 from sortedcontainers import SortedList
 
@@ -30,18 +30,17 @@ from twistedkv.state.v2.watch import V2Hub
 CLUSTER: Final = "/0"  # The cluster's own nodes, such as its members.
 KEYS: Final = "/1"  # The clients' keys.
 _READ_ONLY: Final = frozenset(("/", CLUSTER, KEYS))
-_P = ParamSpec("_P")
-_Change = Callable[Concatenate["V2Store", _P], V2Event]
+type _Change[**P] = Callable[Concatenate[V2Store, P], V2Event]
 # A new node that would expire before this time, 2000-01-01, is permanent.
 _EARLIEST_NS: Final = 946_684_800_000_000_000
 
 
-def _counted(kind: str) -> Callable[[_Change[_P]], _Change[_P]]:
+def _counted[**P](kind: str) -> Callable[[_Change[P]], _Change[P]]:
     """Count the changes that a method makes, and those that it refuses with a V2Error."""
 
-    def decorate(change: _Change[_P]) -> _Change[_P]:
+    def decorate(change: _Change[P]) -> _Change[P]:
         @wraps(change)
-        def counted(self: V2Store, /, *args: _P.args, **kwargs: _P.kwargs) -> V2Event:
+        def counted(self: V2Store, /, *args: P.args, **kwargs: P.kwargs) -> V2Event:
             try:
                 event = change(self, *args, **kwargs)
             except V2Error:

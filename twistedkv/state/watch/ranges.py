@@ -6,18 +6,16 @@ Nearly all watches are for single keys or prefixes. These are looked up in dicti
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Sequence
 from operator import itemgetter
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from twistedkv.pb.keys import FROM_KEY, prefix_end
-
-T = TypeVar("T")
 
 _COMPARISONS_PER_ITEM = 8  # This many comparisons take as long as one item of a slice.
 
 _by_start, _by_range = itemgetter(0), itemgetter(0, 1)
 
 
-class RangeIndex(Generic[T]):
+class RangeIndex[T]:
     """Maps key ranges to items. An item may have several ranges.
 
     Ranges are written as in etcd: ``range_end`` is exclusive; empty means the single key, :data:`FROM_KEY` means every

@@ -5,7 +5,7 @@ An SQL database deletes them by one statement. To any other backend they look li
 
 from collections.abc import Iterator, Mapping, MutableMapping, Sequence
 from itertools import chain
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from twistedkv.storage.backend import Bucket
 
@@ -13,7 +13,7 @@ BUCKET: Final = Bucket.DIRECTORY  # This is the only large bucket.
 # The maximum length of a record's key in that bucket. PostgreSQL's b-tree takes 2,704 bytes.
 MAX_KEY_BYTES: Final = 1000
 
-RecordKey: TypeAlias = tuple[Bucket, bytes]
+type RecordKey = tuple[Bucket, bytes]
 """The bucket of a record, and its key in that bucket."""
 
 

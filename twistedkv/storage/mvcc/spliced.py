@@ -7,12 +7,10 @@ With this, it is still a single, short step.
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate, chain
-from typing import Any, Generic, NamedTuple, TypeVar, overload
-
-T = TypeVar("T")
+from typing import Any, NamedTuple, overload
 
 
-class Insertion(NamedTuple, Generic[T]):
+class Insertion[T](NamedTuple):
     """``size`` items that belong before the item at ``position`` of a list."""
 
     position: int
@@ -22,7 +20,7 @@ class Insertion(NamedTuple, Generic[T]):
     revision: int = 0  # The packed revision of the first deletion.
 
 
-class SplicedSequence(Sequence[T]):
+class SplicedSequence[T](Sequence[T]):
     """The items of a list with insertions, which ascend. Reading in order creates each item once.
 
     Args:

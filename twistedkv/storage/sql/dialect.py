@@ -35,7 +35,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from itertools import chain
 from threading import Event
 from time import monotonic
-from typing import Any, TypeAlias
+from typing import Any
 
 from sqlalchemy import (
     URL,
@@ -80,7 +80,7 @@ from twistedkv.storage.sql.remote.connectretry import ConnectRetry
 from twistedkv.storage.sql.views.expressions import Expressions
 from twistedkv.storage.wal.format import RecoveredLog
 
-Query: TypeAlias = "Select[*tuple[Any, ...]]"
+type Query = Select[*tuple[Any, ...]]
 
 NO_LIMIT = 1 << 62  # No database reaches this number of rows or bytes.
 ROW_BYTES = 110  # The space of a row's header, numbers and index entry, as measured in PostgreSQL.

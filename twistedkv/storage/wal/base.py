@@ -10,7 +10,6 @@ from abc import ABC, abstractmethod
 from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
 from twistedkv.storage.backend import BackendError
@@ -64,10 +63,7 @@ class WALSegment:
     highest_index: int = 0
 
 
-_SegmentT = TypeVar("_SegmentT", bound=WALSegment)
-
-
-def add_segment(segments: list[_SegmentT], segment: _SegmentT, last_index: int) -> None:
+def add_segment[SegmentT: WALSegment](segments: list[SegmentT], segment: SegmentT, last_index: int) -> None:
     """Append a segment that began when the WAL ended at ``last_index``.
 
     Entries above that index were replaced, so they are no reason to keep an earlier segment.

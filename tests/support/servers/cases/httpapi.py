@@ -2,15 +2,13 @@
 
 import re
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from tests.support.clients.curl import FOR_EVER, Curl, Response, Transfer
 from tests.support.servers.cases.case import ServerCase
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.processes import ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
-
-T = TypeVar("T")
 
 CREATE_ONLY: Final = ("-H", "If-None-Match: *")
 ABSENT: Final = '"0"'  # The entity tag of a key that does not exist.
@@ -48,7 +46,7 @@ def when_available(request: Callable[[], Response]) -> Response:
     return responses[-1]
 
 
-def when_served(attempt: Callable[[], T]) -> T:
+def when_served[T](attempt: Callable[[], T]) -> T:
     """Repeat something that fails during an election, and return its result."""
     results: list[T] = []
 

@@ -13,12 +13,9 @@ from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from multiprocessing import get_context
 from pathlib import Path
-from typing import Final, ParamSpec, TypeVar
+from typing import Final
 
 from tests.support.programs import require
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 NETWORKS: Final = "10.98.0.0/16"  # This range has the addresses of all machines.
 _CLONE_NEWNET: Final = 0x40000000  # linux/sched.h
@@ -31,7 +28,7 @@ def can_create_namespaces() -> bool:
     return attempt.returncode == 0
 
 
-def run_in_new_network(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+def run_in_new_network[**P, T](function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Call a function in a new process that has a network of its own, and return its result.
 
     The present process cannot change its network, because the threads of libraries would remain in the old one.
@@ -61,7 +58,7 @@ class Machine:
         self.run(_ip, "link", "set", "eth0", "up")
         self.run(_ip, "route", "add", "default", "via", gateway)
 
-    def run(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    def run[**P, T](self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Call a function on this machine, and return its result. Processes that it starts stay there."""
         return self._thread.submit(function, *args, **kwargs).result()
 

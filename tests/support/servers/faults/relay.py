@@ -3,9 +3,8 @@
 import socket
 from contextlib import suppress
 from threading import Event, Thread
-from typing import TypeAlias
 
-Address: TypeAlias = tuple[str, int] | str  # on loopback, or the path of a socket
+type Address = tuple[str, int] | str  # on loopback, or the path of a socket
 
 
 class Relay:

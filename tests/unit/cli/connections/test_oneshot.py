@@ -3,7 +3,7 @@
 import socket
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet import reactor as trial_reactor  # noqa: TID251  the one that trial runs
 from twisted.internet.threads import deferToThread
@@ -25,7 +25,6 @@ from twistedkv.protocols.tls.contexts import TLSConfig, client_context
 from twistedkv.protocols.tls.layer import ServerContext
 
 reactor: Any = trial_reactor
-T = TypeVar("T")
 VALUE = bytes(range(256)) * 4096  # This value is larger than the flow control windows.
 
 
@@ -58,7 +57,7 @@ class BlockingTests(TestCase):
         client = TLSConfig(str(files.client.certificate), str(files.client.key), str(files.ca.certificate))
         self.context = client_context(client)
 
-    async def connected(self, use: Callable[[BlockingConnection], T]) -> T:
+    async def connected[T](self, use: Callable[[BlockingConnection], T]) -> T:
         """Call ``use`` with a connection, in a thread."""
 
         def run() -> T:

@@ -1,13 +1,11 @@
 """Runs changes concurrently unless they concern the same thing, so that none waits for unrelated round trips."""
 
 from collections.abc import Callable, Coroutine, Hashable, Set
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred
 
 from twistedkv.scheduling.deferreds import shielded
-
-T = TypeVar("T")
 
 Names = Set[Hashable]
 
@@ -25,7 +23,7 @@ class ChangeQueue:
         self._waiting: dict[Deferred[Names], Names] = {}  # The oldest change comes first.
         self._is_starting = False
 
-    def run(self, names: Names, change: Callable[[], Coroutine[Any, Any, T]]) -> Deferred[T]:
+    def run[T](self, names: Names, change: Callable[[], Coroutine[Any, Any, T]]) -> Deferred[T]:
         """Run a change in its turn. It goes on if the result is cancelled, because it may have been stored already."""
         turn: Deferred[Names] = Deferred()
         self._waiting[turn] = names
@@ -33,7 +31,7 @@ class ChangeQueue:
         self._start_next()
         return result
 
-    async def _run(self, turn: Deferred[Names], change: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def _run[T](self, turn: Deferred[Names], change: Callable[[], Coroutine[Any, Any, T]]) -> T:
         held = await turn
         try:
             return await change()

@@ -1,13 +1,11 @@
 """Reads JSON objects as Consul does: names ignore case and underscores, and ``null`` is the same as no value."""
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import orjson
 
 from twistedkv.gocompat.durations import parse_wire_duration_s
-
-T = TypeVar("T")
 
 
 class JSONObject:
@@ -98,7 +96,7 @@ def _text(value: object, what: str) -> str:
     return (_checked(value, str, what, "a string") or "").encode(errors="replace").decode()
 
 
-def _checked(value: Any, kind: type[T], what: str, expected: str) -> T | None:
+def _checked[T](value: Any, kind: type[T], what: str, expected: str) -> T | None:
     if value is not None and type(value) is not kind:
         raise ValueError(f"{what} must be {expected}")
     return value

@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -11,8 +11,6 @@ from twistedkv.errors import NO_REPLY, Code, RPCError
 
 MAX_RUNNING_BYTES: Final = 4 << 20
 _REQUEST_BYTES: Final = 8 << 10  # Each request counts this much in addition to its body.
-
-T = TypeVar("T")
 
 
 class RequestPacer:
@@ -25,7 +23,7 @@ class RequestPacer:
         self._running_bytes = 0
         self._succeeded_s = 0.0
 
-    async def run(self, work: Callable[[], Awaitable[T]], body: bytes = b"") -> T:
+    async def run[T](self, work: Callable[[], Awaitable[T]], body: bytes = b"") -> T:
         """Call ``work`` when the request with this body has its turn."""
         if self._waiting or self._running_bytes >= MAX_RUNNING_BYTES:
             arrived_s = self._clock.seconds()

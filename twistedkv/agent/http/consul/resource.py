@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from http import HTTPStatus
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote
 
 import ifaddr
@@ -88,8 +88,6 @@ _CATALOG_IS_READ_ONLY: Final = (
 )
 _REGISTRATION_IS_OFF: Final = "This is twistedkv. To register services, start tkv service serve with --consul-register."
 _KEYS_ARE_OFF: Final = "This is twistedkv. For keys and sessions, start tkv service serve with --consul-kv PREFIX."
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -279,7 +277,7 @@ class ConsulAPI(Resource):
         self._describe(request, replace(query, max_age_s=None), index)
         return _encoded(sessions, query)
 
-    async def _unless_cut_off(self, read: Coroutine[Any, Any, T]) -> T:
+    async def _unless_cut_off[T](self, read: Coroutine[Any, Any, T]) -> T:
         """Wait for a read, but raise ConsulRequestError once the cluster has been out of reach for too long."""
 
         async def until_cut_off() -> None:

@@ -7,7 +7,7 @@ call, with the client's identity, so that the same checks apply. Source: etcd ``
 
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Any
 
 from google.protobuf.message import Message
 from twisted.internet.defer import Deferred
@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.errors import Code, CompactedError, KVError, QuotaExceededError, RateLimitedError, RPCError
 from twistedkv.pb.keys import prefix_end
-from twistedkv.pb.methods import LEASE_GRANT, RANGE, Method, Q, R
+from twistedkv.pb.methods import LEASE_GRANT, RANGE, Method
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, RangeRequest
 from twistedkv.protocols.rpc import Call, CallCost, Handler, ServerMethod
 from twistedkv.server.replies import ResponseHeaders, replying
@@ -25,7 +25,7 @@ from twistedkv.storage.mvcc.store import KeyChange
 
 SESSION_TTL_S = 60  # Source: etcd concurrency/session.go, defaultSessionTTL.
 
-Steps: TypeAlias = "Callable[[InnerCalls, Any], Coroutine[Any, Any, bytes]]"
+type Steps = Callable[[InnerCalls, Any], Coroutine[Any, Any, bytes]]
 """Carries out a client's request, and returns the encoded response."""
 
 _log = Logger()
@@ -93,7 +93,7 @@ class InnerCalls:
     services: KeyServices
     outer: Call
 
-    async def ask(self, method: Method[Q, R], request: Q) -> R:
+    async def ask[Q: Message, R: Message](self, method: Method[Q, R], request: Q) -> R:
         """Call a method of KV or Lease, and return its response."""
         return method.decode(await self.services.call(self.outer, method, request))
 

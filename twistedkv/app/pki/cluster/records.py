@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from itertools import islice
 from operator import attrgetter
 from random import Random
-from typing import Final, TypeVar
+from typing import Final
 
 from cryptography import x509
 from twisted.internet.defer import Deferred
@@ -18,8 +18,6 @@ from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import header_of
 from twistedkv.state.cluster.levels import CERTIFICATE_REGISTRY
 from twistedkv.state.cluster.members import MemberInfo
-
-T = TypeVar("T")
 
 MAX_RECORDS: Final = 200  # The maximum number of records in one log entry.
 INVITATIONS: Final = (Issued.USER_INVITATION, Issued.MEMBER_INVITATION)
@@ -58,7 +56,7 @@ def in_fixed_order(issued: Iterable[Issued]) -> list[Issued]:
     return sorted(issued, key=attrgetter("name", "use", "member", "expires", "issuer"))
 
 
-def for_one_entry(items: Iterable[T]) -> list[T]:
+def for_one_entry[T](items: Iterable[T]) -> list[T]:
     """The first items, up to the maximum number of records in one log entry."""
     return list(islice(items, MAX_RECORDS))
 

@@ -3,15 +3,13 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
 from twistedkv.client.discovery.checks.outcomes import NoAnswerError
-
-T = TypeVar("T")
 
 LONGEST_S: Final = 86400.0 * 20  # This stands for infinity, which timers and poll() do not accept.
 
@@ -54,7 +52,7 @@ class CheckDeadline:
             self._expire()
 
 
-async def within(clock: IReactorTime, timeout_s: float, work: Deferred[T]) -> T:
+async def within[T](clock: IReactorTime, timeout_s: float, work: Deferred[T]) -> T:
     """The result of ``work``, or :class:`NoAnswerError`. Unlike ``addTimeout``, this ends even if ``work`` goes on."""
 
     def pass_on(result: T | Failure) -> None:

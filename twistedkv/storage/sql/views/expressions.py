@@ -1,13 +1,13 @@
 """What differs between the views of different databases."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from sqlalchemy import ColumnElement, Connection, Text, cast, column, func, literal_column, select, table
 
 from twistedkv.storage.backend import SUB_BITS
 
-Value: TypeAlias = ColumnElement[Any]
+type Value = ColumnElement[Any]
 
 # This is not imported from the module schema, which imports this module.
 _times = table("revision_times", column("revision"), column("second"))

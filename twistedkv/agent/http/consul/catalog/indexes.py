@@ -21,12 +21,12 @@ is cut off tries until the end of ``wait``, and then returns its own, lower inde
 
 import json
 from collections.abc import Callable
-from typing import Final, Generic, NamedTuple
+from typing import Final, NamedTuple
 from zlib import crc32
 
 from twisted.internet.interfaces import IReactorTime
 
-from twistedkv.agent.http.blocking import BlockingQueries, L
+from twistedkv.agent.http.blocking import BlockingQueries, WatchedList
 from twistedkv.client.discovery.catalog import Catalog
 
 CATCH_UP_S: Final = 0.5
@@ -60,7 +60,7 @@ class ListVersion(NamedTuple):
         return ListVersion(revision, self.checksum + difference)
 
 
-class ListIndexes(Generic[L]):
+class ListIndexes[L: WatchedList]:
     """Compares the indexes of clients with the versions of lists."""
 
     def __init__(self, catalog: Catalog, clock: IReactorTime, version_of: Callable[[L], ListVersion]) -> None:
