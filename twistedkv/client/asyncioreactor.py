@@ -161,7 +161,7 @@ class ChannelPerLoop:
         self._open_channel = open_channel
         self._channels: dict[asyncio.AbstractEventLoop | None, Channel] = {}
         # A loop keeps only weak references to its generators, so these references keep them alive.
-        self._closers: dict[asyncio.AbstractEventLoop, AsyncGenerator[None, None]] = {}
+        self._closers: dict[asyncio.AbstractEventLoop, AsyncGenerator[None]] = {}
         self._settings: dict[str, object] = {}  # The attributes that the program has set. They apply to every channel.
         self._loop_count = 0  # Includes the loops that have ended.
         self._creator = threading.get_ident()
@@ -275,7 +275,7 @@ def _expect_loop[T](reply: AwaitableDeferred[T], when_running: Callable[[Callabl
     when_running(timer.cancel)
 
 
-async def _close_with_loop(channel: Channel) -> AsyncGenerator[None, None]:
+async def _close_with_loop(channel: Channel) -> AsyncGenerator[None]:
     """Close the channel when the loop ends.
 
     A generator is the only hook for that: ``asyncio.run`` closes all generators after its tasks have ended.

@@ -213,7 +213,7 @@ class Iteration[T]:
     """
 
     def __init__(
-        self, generator: AsyncGenerator[T, None], take_back: Callable[[T], object] | None = None, channel: object = None
+        self, generator: AsyncGenerator[T], take_back: Callable[[T], object] | None = None, channel: object = None
     ) -> None:
         self._generator = generator
         self._channel = channel

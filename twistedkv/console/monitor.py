@@ -171,7 +171,7 @@ class ClusterMonitor:
             await self._next_round()
         return {"health": self._state["health"], "members": self._names}
 
-    async def follow(self) -> AsyncGenerator[object, None]:
+    async def follow(self) -> AsyncGenerator[object]:
         """Yield the state of the cluster every two seconds, with the new ``samples``, or with all if ``isComplete``."""
         self._followers += 1
         history: list[ClusterSample] | None = None

@@ -54,7 +54,7 @@ class SnapshotDownload:
         self._first = await anext(self._responses)
         self.total_bytes = len(self._first.blob) + self._first.remaining_bytes
 
-    async def pieces(self) -> AsyncGenerator[bytes, None]:
+    async def pieces(self) -> AsyncGenerator[bytes]:
         """Yield the file. If this raises an error, the file is not complete."""
         # This error stays unless the download reaches its end.
         self.error = RPCError(Code.CANCELLED, "the browser cancelled the download")
@@ -77,7 +77,7 @@ class SnapshotDownload:
         """Stop reading from the server."""
         await self._responses.aclose()
 
-    async def _read(self) -> AsyncGenerator[pb.SnapshotResponse, None]:
+    async def _read(self) -> AsyncGenerator[pb.SnapshotResponse]:
         answers, errors = await ask_all(self._channel, self._channel.known_endpoints, get_status, wait_for_ready=False)
         if not answers:
             raise errors[0][1]
@@ -101,7 +101,7 @@ class SnapshotDownloads:
         """Start the download with this name; None if there is none. Each can be started once."""
         return self._waiting.pop(name, None)
 
-    async def save(self) -> AsyncGenerator[object, None]:
+    async def save(self) -> AsyncGenerator[object]:
         """Yield the ``url`` of a new download, and then its progress."""
         download, name = SnapshotDownload(self._channel), secrets.token_urlsafe()
         reactor = self._channel.reactor

@@ -26,7 +26,7 @@ class PagedKeys(Protocol):
     def prefix(self) -> bytes:
         """The prefix with which all keys start."""
 
-    def pages(self) -> AsyncGenerator[Sequence[KeyValue], None]:
+    def pages(self) -> AsyncGenerator[Sequence[KeyValue]]:
         """The keys and values, in order."""
 
 
@@ -46,7 +46,7 @@ class KeyDifference:
         return self.left.value != self.right.value
 
 
-async def contents(reader: PagedKeys | None) -> AsyncGenerator[tuple[bytes, KeyValue], None]:
+async def contents(reader: PagedKeys | None) -> AsyncGenerator[tuple[bytes, KeyValue]]:
     """Each key without the prefix, and the whole pair."""
     if reader is not None:
         async with aclosing(reader.pages()) as pages:
@@ -55,7 +55,7 @@ async def contents(reader: PagedKeys | None) -> AsyncGenerator[tuple[bytes, KeyV
                     yield pair.key[len(reader.prefix) :], pair
 
 
-async def side_by_side(left: RangeReader, right: PagedKeys | None) -> AsyncGenerator[KeyDifference, None]:
+async def side_by_side(left: RangeReader, right: PagedKeys | None) -> AsyncGenerator[KeyDifference]:
     """All keys of two sides in their order, also the equal ones, in constant memory."""
     async with aclosing(contents(left)) as ours, aclosing(contents(right)) as theirs:
         here, there = await anext(ours, None), await anext(theirs, None)
@@ -72,7 +72,7 @@ async def side_by_side(left: RangeReader, right: PagedKeys | None) -> AsyncGener
 
 async def differences(
     left: RangeReader, right: RangeReader, report: Callable[[int, int], None]
-) -> AsyncGenerator[KeyDifference, None]:
+) -> AsyncGenerator[KeyDifference]:
     """The keys that differ.
 
     Args:

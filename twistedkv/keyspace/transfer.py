@@ -14,7 +14,7 @@ from twistedkv.pb.kv_pb2 import KeyValue
 
 async def export_keys(
     reader: RangeReader, export_format: ExportFormat
-) -> AsyncGenerator[tuple[str, Sequence[KeyValue]], None]:
+) -> AsyncGenerator[tuple[str, Sequence[KeyValue]]]:
     """The text of an export in pieces, each with the keys that it contains."""
     yield export_format.begin, ()
     between = ""

@@ -39,7 +39,7 @@ class Worker:
     async def quadruple(self, number: int) -> int:
         return await self.double(await self.double(number))
 
-    async def count(self) -> AsyncGenerator[int, None]:
+    async def count(self) -> AsyncGenerator[int]:
         for number in range(3):
             yield await self.double(number)
 
@@ -170,7 +170,7 @@ class AsyncioTests(SynchronousTestCase):
         result: Deferred[int] = Deferred()
         taken_back: list[int] = []
 
-        async def steps() -> AsyncGenerator[int, None]:
+        async def steps() -> AsyncGenerator[int]:
             yield await result
 
         async def read() -> int:

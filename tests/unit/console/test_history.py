@@ -63,7 +63,7 @@ class PastCase(MemoryClusterCase):
         self.successResultOf(running)
         return results[0]
 
-    def lines(self, stream: AsyncGenerator[Any, None]) -> Any:
+    def lines(self, stream: AsyncGenerator[Any]) -> Any:
         async def read() -> list[Any]:
             return [each async for each in stream]
 

@@ -397,6 +397,6 @@ class ServiceCall(Call):
 
 
 @coroutine
-def _suspended() -> Generator[None, None, None]:
+def _suspended() -> Generator[None]:
     """Wait for :meth:`RestExchange.resume`."""
     yield

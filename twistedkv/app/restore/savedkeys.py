@@ -47,7 +47,7 @@ class SavedKeys:
     rows: Sequence[RevisionRow]  # The rows, in the order of their keys.
     state: SavedState
 
-    async def pages(self) -> AsyncGenerator[Sequence[KeyValue], None]:
+    async def pages(self) -> AsyncGenerator[Sequence[KeyValue]]:
         """The keys with their values and leases, in order."""
         for start in range(0, len(self.rows), _PAGE_KEYS):
             rows = self.rows[start : start + _PAGE_KEYS]

@@ -14,7 +14,7 @@ from twistedkv.pb.kv_pb2 import KeyValue
 class RangeScan(RangeReader):
     """Reads a range, and explains the error if its revision has been compacted."""
 
-    async def pages(self) -> AsyncGenerator[Sequence[KeyValue], None]:
+    async def pages(self) -> AsyncGenerator[Sequence[KeyValue]]:
         """The keys and values, in non-empty pages.
 
         Raises:

@@ -195,7 +195,7 @@ async def _sees_deletion(channel: Channel, key: bytes, revision: int) -> bool:
     return False
 
 
-async def puts(channel: Channel, request: WatchCreateRequest) -> AsyncGenerator[KeyValue, None]:
+async def puts(channel: Channel, request: WatchCreateRequest) -> AsyncGenerator[KeyValue]:
     """Watch keys, and yield each put, until a key is deleted or the events are compacted."""
     with suppress(CompactedError), Watcher(channel, request) as watcher:
         async for response in watcher:

@@ -84,7 +84,7 @@ class Election(Contender):
         """Yield the leader's key now, and again for each new leader and each new value."""
         return Iteration(self._observe(), channel=self._channel)
 
-    async def _observe(self) -> AsyncGenerator[KeyValue, None]:
+    async def _observe(self) -> AsyncGenerator[KeyValue]:
         prefix = self._prefix
         last = None
         while True:

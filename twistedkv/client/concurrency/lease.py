@@ -40,7 +40,7 @@ _WAKE_S: Final = 1.0  # A lost lease is reported within this time after a suspen
 _log = Logger()
 
 
-async def keep_alive(channel: Channel, lease_id: int) -> AsyncGenerator[LeaseKeepAliveResponse, None]:
+async def keep_alive(channel: Channel, lease_id: int) -> AsyncGenerator[LeaseKeepAliveResponse]:
     """Renew a lease three times within its TTL, and yield the responses.
 
     Ends when the lease has expired or was revoked; the last response then has TTL 0. It is the server's, or made here

@@ -69,7 +69,7 @@ class Changes:
     def __aiter__(self) -> Iteration[Change]:
         return Iteration(self._iterate(), self._unread.appendleft, self._channel)
 
-    async def _iterate(self) -> AsyncGenerator[Change, None]:
+    async def _iterate(self) -> AsyncGenerator[Change]:
         try:
             while True:
                 while self._unread:

@@ -43,7 +43,7 @@ class KeyHistory:
         self.compacted = 0
         self._last_value = b""
 
-    async def pages(self) -> AsyncGenerator[Sequence[KeyRevision], None]:
+    async def pages(self) -> AsyncGenerator[Sequence[KeyRevision]]:
         """The revisions that are left, oldest first."""
         now = await self._get(0)
         last = now.kvs[0].mod_revision if now.kvs else now.header.revision

@@ -71,7 +71,7 @@ class RangeReader:
         self._next = prefix_end(prefix)
         self.is_done = self._next == FROM_KEY or (self._end != FROM_KEY and self._next >= self._end)
 
-    async def pages(self) -> AsyncGenerator[Sequence[KeyValue], None]:
+    async def pages(self) -> AsyncGenerator[Sequence[KeyValue]]:
         """The keys and values, in non-empty pages.
 
         The first page is read by Range, which returns the revision, and the others by RangeStream. Servers without
@@ -103,14 +103,14 @@ class RangeReader:
                     async for page in pages:
                         yield page
 
-    async def pairs(self) -> AsyncGenerator[KeyValue, None]:
+    async def pairs(self) -> AsyncGenerator[KeyValue]:
         """The contents of :meth:`pages`, one by one."""
         async with aclosing(self.pages()) as pages:
             async for page in pages:
                 for pair in page:
                     yield pair
 
-    async def _streamed(self) -> AsyncGenerator[Sequence[KeyValue], None]:
+    async def _streamed(self) -> AsyncGenerator[Sequence[KeyValue]]:
         """The remaining pages from one stream. Ends early if the caller skips keys, or if the stream fails."""
         stream = await self._channel.stream(RANGE_STREAM)
         stream.send(self._request())

@@ -23,7 +23,7 @@ _MAX_WATCHES: Final = 32
 
 async def replay(
     channel: Channel, request: WatchCreateRequest, last: int, *, has_event_at_last: bool = False
-) -> AsyncGenerator[Sequence[Event], None]:
+) -> AsyncGenerator[Sequence[Event]]:
     """The events of a watch up to the revision ``last``, inclusive, in pages of whole revisions.
 
     During an outage, it waits without a time limit. If the request asks for fragments, each one is a page, so that a

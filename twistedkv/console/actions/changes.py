@@ -29,7 +29,7 @@ _PROGRESS_PAUSE_S: Final = 0.05  # The pause between progress requests, which et
 _PROGRESS_REQUESTS: Final = 20  # After this many progress requests for one batch, the batch is sent anyway.
 
 
-async def watch_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def watch_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
     """Yield the changes of all keys that the user may read, in order and in batches.
 
     A batch has its ``revision``, the latest ``changes``, the number of earlier changes that were ``skipped``, and the

@@ -25,7 +25,7 @@ _NO_LIMIT: Final = float("inf")
 _TIMEOUT_S: Final = 10.0  # The timeout for a membership change, while the user waits in a dialog.
 
 
-def follow_cluster(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+def follow_cluster(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
     """Yield the state of all members; see :class:`~twistedkv.console.monitor.ClusterMonitor`."""
     return session.monitor.follow()
 
@@ -94,7 +94,7 @@ async def move_leader(session: ConsoleSession, parameters: Mapping[str, Any]) ->
     await transfer_leadership(session.channel, await get_cluster_status(session.channel), successor)
 
 
-async def defragment(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def defragment(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
     """Defragment the members ``ids`` one after the other. Yields each before and after, with its size."""
     session.check_may_change()
     for text in strings_of(parameters, "ids"):
@@ -112,7 +112,7 @@ async def defragment(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
         yield {"id": text, "size": before.dbSize, "newSize": after.dbSize}
 
 
-def save_snapshot(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+def save_snapshot(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
     """Let the browser download a snapshot; see :class:`~twistedkv.console.snapshots.SnapshotDownloads`."""
     return session.snapshots.save()
 

@@ -12,7 +12,7 @@ from twistedkv.keyspace.redaction import looks_secret
 from twistedkv.keyspace.transfer import export_keys
 
 
-async def export_file(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def export_file(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
     """Yield the ``text`` of an export of ``prefix`` at ``revision`` in pieces, as JSON or, with ``isYaml``, as YAML.
 
     A preview ends after the first keys, and has their ``names``, and that of the first one that looks ``secret``.

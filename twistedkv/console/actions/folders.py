@@ -35,7 +35,7 @@ _ORDERS: Final[Mapping[str, Callable[[KeyValue], object]]] = {
 }
 
 
-async def read_table(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def read_table(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
     """Yield how many keys are ``done`` of how many, and then the first ``rows``, and the ``count`` of all that match.
 
     Args:
@@ -81,7 +81,7 @@ async def read_table(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
 
 async def matching_keys(
     channel: Channel, left: RangeReader, right: RangeReader | None, text: bytes
-) -> AsyncGenerator[KeyDifference | dict[str, int], None]:
+) -> AsyncGenerator[KeyDifference | dict[str, int]]:
     """The keys whose name or values contain all words of a text, and between them the progress for the page."""
     words, done = words_of(text), 0
     async with aclosing(side_by_side(left, right)) as keys:

@@ -11,7 +11,7 @@ from twistedkv.console.encoding import bytes_of, numbers_of, preview_of
 from twistedkv.console.sessions import ConsoleSession
 
 
-async def read_history(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def read_history(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
     """Yield the revisions of ``key`` that are left, oldest first, with the beginnings of their values.
 
     The last line has the revision ``compacted``, before which the history is lost. It is "0" if nothing is lost.

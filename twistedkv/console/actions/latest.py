@@ -110,14 +110,14 @@ async def read_latest(session: ConsoleSession, parameters: Mapping[str, Any]) ->
     return await last_of(_latest(session, parameters, search_limits_for(parameters)))
 
 
-def find_earlier_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer, None]:
+def find_earlier_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer]:
     """Like :func:`read_latest`, but looks much further."""
     return _latest(session, parameters, SEARCH)
 
 
 async def _latest(
     session: ConsoleSession, parameters: Mapping[str, Any], limits: SearchLimits
-) -> AsyncGenerator[Answer, None]:
+) -> AsyncGenerator[Answer]:
     search = HistorySearch(
         session.channel, await readable_ranges(session), SearchTopic(summary=_Changes, kept=_MAX_GROUPED), limits
     )
@@ -150,7 +150,7 @@ async def _grouped(summaries: Sequence[_Changes], clock: IReactorTime) -> list[A
     return list(lines.values())
 
 
-async def find_deletions(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer, None]:
+async def find_deletions(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer]:
     """The latest and the largest deletions of keys without a lease below ``prefix``, and how many are ``unlisted``.
 
     A deletion lasts from its ``revision`` to its ``lastRevision``, and ``isCut`` if it may have begun before the
@@ -206,7 +206,7 @@ def search_limits_for(parameters: Mapping[str, Any]) -> SearchLimits:
     return QUICK_SEARCH._replace(revisions=SEARCH.revisions) if number_of(parameters, "after", 0) else QUICK_SEARCH
 
 
-async def last_of(answers: AsyncGenerator[Answer, None]) -> Answer:
+async def last_of(answers: AsyncGenerator[Answer]) -> Answer:
     """The final answer of a search."""
     async with aclosing(answers):
         return [answer async for answer in answers][-1]

@@ -121,7 +121,7 @@ def _range_ends(entry: bytes, prefix_bytes: int) -> Iterator[bytes]:
                 yield name[:at] + bytes((name[at] + step,))
 
 
-async def measure_levels(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def measure_levels(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
     """Yield the number of keys below each of ``prefixes``, and their size in bytes, estimated if there are many."""
     samples = [_Sample(prefix) for prefix in bytes_list_of(parameters, "prefixes")]
     for first in range(0, len(samples), _MEASURED_AT_ONCE):

@@ -42,7 +42,7 @@ async def describe_session(session: ConsoleSession, parameters: Mapping[str, Any
 
 Parameters = Mapping[str, Any]
 Action = Callable[[ConsoleSession, Parameters], Awaitable[object]]
-Stream = Callable[[ConsoleSession, Parameters], AsyncGenerator[object, None]]
+Stream = Callable[[ConsoleSession, Parameters], AsyncGenerator[object]]
 
 
 ACTIONS: Final[Mapping[str, Action]] = {

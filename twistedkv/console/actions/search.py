@@ -37,7 +37,7 @@ PAGE_BYTES: Final = 512 << 10
 Page = tuple[Sequence[KeyValue], int]
 
 
-async def search_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def search_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
     """Yield the keys that have each of ``words`` in their name or value, in upper or lower case, while all are read.
 
     A line has the new ``entries``, the ``last`` key that was read, and how many keys are ``left``. An entry has the
@@ -76,7 +76,7 @@ async def search_keys(session: ConsoleSession, parameters: Mapping[str, Any]) ->
                 yield _line(entries, pairs[-1].key, left + sum(counts[at:]))
 
 
-async def _names(channel: Channel, start: bytes, end: bytes, longest_s: float) -> AsyncGenerator[Page, None]:
+async def _names(channel: Channel, start: bytes, end: bytes, longest_s: float) -> AsyncGenerator[Page]:
     """Read a range in pages, whose size is adjusted so that a request takes about ``longest_s``.
 
     For each request, etcd visits all keys that are left. So large pages save time with etcd, but not with twistedkv.
@@ -94,7 +94,7 @@ async def _names(channel: Channel, start: bytes, end: bytes, longest_s: float) -
             yield response.kvs, response.count - len(response.kvs)
 
 
-async def _with_values(channel: Channel, pages: AsyncGenerator[Page, None]) -> AsyncGenerator[Page, None]:
+async def _with_values(channel: Channel, pages: AsyncGenerator[Page]) -> AsyncGenerator[Page]:
     """Read the values of the keys in ``pages``, in requests of about :data:`PAGE_BYTES`.
 
     After each request, this pauses for as long as the request took, so that the server is idle half of the time.

@@ -133,16 +133,14 @@ async def read_service_changes(session: ConsoleSession, parameters: Mapping[str,
     return await last_of(_changes(session, parameters, search_limits_for(parameters)))
 
 
-def find_earlier_service_changes(
-    session: ConsoleSession, parameters: Mapping[str, Any]
-) -> AsyncGenerator[Answer, None]:
+def find_earlier_service_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer]:
     """Like :func:`read_service_changes`, but looks much further."""
     return _changes(session, parameters, SEARCH)
 
 
 async def _changes(
     session: ConsoleSession, parameters: Mapping[str, Any], limits: SearchLimits
-) -> AsyncGenerator[Answer, None]:
+) -> AsyncGenerator[Answer]:
     ranges = await _readable(session, SERVICES)
     topic = SearchTopic(
         summary=_InstanceChanges, kept=_CHANGES, selects=lambda event: _instance_in(event) is not None, prev_kv=True

@@ -126,7 +126,7 @@ class HistorySearch[S: RevisionSummary]:
         except NoTimesError:
             self._is_etcd = True
 
-    async def windows(self, goes_on: Callable[[], bool] = lambda: False) -> AsyncGenerator[None, None]:
+    async def windows(self, goes_on: Callable[[], bool] = lambda: False) -> AsyncGenerator[None]:
         """Yield after each window, and once more when the ``end`` is known.
 
         Args:
@@ -219,7 +219,7 @@ class HistorySearch[S: RevisionSummary]:
         return request
 
     @staticmethod
-    async def _pass_on(pages: AsyncGenerator[Sequence[Event], None], keys: KeyRange, window: _Window[S]) -> None:
+    async def _pass_on(pages: AsyncGenerator[Sequence[Event]], keys: KeyRange, window: _Window[S]) -> None:
         async with aclosing(pages):
             async for events in pages:
                 await window.take(keys, events)
@@ -270,7 +270,7 @@ class _Window[S: RevisionSummary]:
         return revision >= self.first
 
 
-async def slices_of[T](items: Sequence[T], clock: IReactorTime) -> AsyncGenerator[Sequence[T], None]:
+async def slices_of[T](items: Sequence[T], clock: IReactorTime) -> AsyncGenerator[Sequence[T]]:
     """The items in slices, with pauses in which a member that serves the console has time for other clients."""
     for start in range(0, len(items), SLICE):
         if start:

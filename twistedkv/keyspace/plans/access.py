@@ -61,7 +61,7 @@ class PermissionProbe:
                 f"{printable(min(self._forbidden))}; choose only keys that you may read and write",
             )
 
-    async def read(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found, None]:
+    async def read(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found]:
         """Read these keys at a revision. An empty key does not exist."""
         for start in range(0, len(keys), _RANGE_KEYS):
             batch = keys[start : start + _RANGE_KEYS]
@@ -139,7 +139,7 @@ class PermissionProbe:
             self._reads_ranges = False
             return False
 
-    async def _by_range(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found, None]:
+    async def _by_range(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found]:
         reader = RangeReader.between(self._channel, keys[0], keys[-1] + b"\0", revision)
         async with aclosing(reader.pairs()) as pairs:
             pair = await anext(pairs, None)
@@ -148,7 +148,7 @@ class PermissionProbe:
                     pair = await anext(pairs, None)
                 yield pair if pair is not None and pair.key == key else None
 
-    async def _by_names(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found, None]:
+    async def _by_names(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found]:
         for start in range(0, len(keys), MAX_TXN_OPS):
             batch = keys[start : start + MAX_TXN_OPS]
             found = await self._readable([key for key in batch if key], revision)
@@ -177,7 +177,7 @@ class PermissionProbe:
         async with aclosing(self._refused(sorted(keys))) as found:
             return await anext(found, None) is None
 
-    async def _refused(self, keys: Sequence[bytes]) -> AsyncGenerator[bytes, None]:
+    async def _refused(self, keys: Sequence[bytes]) -> AsyncGenerator[bytes]:
         """The keys that the user must not write, found by bisecting these sorted keys."""
         untried = [keys] if keys else []
         while untried:

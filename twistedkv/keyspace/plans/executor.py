@@ -108,7 +108,7 @@ class PlanExecutor:
         self.done = 0
         self.receipt = PlanReceipt(plan.revision, plan.partners)
 
-    async def transactions(self) -> AsyncGenerator[None, None]:
+    async def transactions(self) -> AsyncGenerator[None]:
         """Change the keys, and yield after each transaction. The caller may stop there.
 
         Raises:

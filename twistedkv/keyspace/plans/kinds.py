@@ -248,9 +248,7 @@ async def plan_undo(planner: Planner, receipt: PlanReceipt) -> Plan:
     return await planner.finish()
 
 
-async def missing_in(
-    reader: RangeReader, sides: AsyncGenerator[KeyDifference, None]
-) -> AsyncGenerator[KeyDifference, None]:
+async def missing_in(reader: RangeReader, sides: AsyncGenerator[KeyDifference]) -> AsyncGenerator[KeyDifference]:
     """The items of the sorted ``sides`` whose keys the reader does not have below its prefix."""
     async with aclosing(_beside(reader, sides)) as found:
         async for difference, pair in found:
@@ -259,8 +257,8 @@ async def missing_in(
 
 
 async def _unchanged_since(
-    reader: RangeReader, sides: AsyncGenerator[KeyDifference, None], plan: Plan
-) -> AsyncGenerator[KeyDifference, None]:
+    reader: RangeReader, sides: AsyncGenerator[KeyDifference], plan: Plan
+) -> AsyncGenerator[KeyDifference]:
     """The items of the sorted ``sides`` whose left side is still as the reader has it. The plan counts the others."""
     async with aclosing(_beside(reader, sides)) as found:
         async for difference, pair in found:
@@ -273,8 +271,8 @@ async def _unchanged_since(
 
 
 async def _beside(
-    reader: RangeReader, sides: AsyncGenerator[KeyDifference, None]
-) -> AsyncGenerator[tuple[KeyDifference, KeyValue | None], None]:
+    reader: RangeReader, sides: AsyncGenerator[KeyDifference]
+) -> AsyncGenerator[tuple[KeyDifference, KeyValue | None]]:
     """Each item of the sorted ``sides``, and its key as the reader has it."""
     async with aclosing(sides), aclosing(reader.pairs()) as pairs:
         pair = await anext(pairs, None)
@@ -480,7 +478,7 @@ async def _set_together(planner: Planner, *differences: KeyDifference) -> None:
         planner.add(*changes)
 
 
-async def _current(planner: Planner, keys: Sequence[bytes]) -> AsyncGenerator[Found, None]:
+async def _current(planner: Planner, keys: Sequence[bytes]) -> AsyncGenerator[Found]:
     """Read each key at the plan's revision. If there is none yet, reading the first permitted key chooses it."""
     first = 0
     while not planner.plan.revision and first < len(keys):
@@ -497,7 +495,7 @@ async def _current(planner: Planner, keys: Sequence[bytes]) -> AsyncGenerator[Fo
 
 async def _now_and_before(
     planner: Planner, receipt: PlanReceipt, keys: Sequence[bytes]
-) -> AsyncGenerator[KeyDifference | None, None]:
+) -> AsyncGenerator[KeyDifference | None]:
     """Each key of a receipt, now on the left, and before the plan on the right; None if it must not be read."""
     async with (
         aclosing(_current(planner, keys)) as current,
@@ -513,7 +511,7 @@ async def _now_and_before(
 
 async def _named_sides(
     planner: Planner, target: bytes, source: bytes, revision: int, names: Sequence[bytes]
-) -> AsyncGenerator[KeyDifference, None]:
+) -> AsyncGenerator[KeyDifference]:
     """Like :func:`_sides`. The keys that must not be read are noted as left out."""
     async with aclosing(_current(planner, [target + name for name in names])) as current:
         skipped = 0
@@ -538,7 +536,7 @@ async def _named_sides(
 
 async def _sides(
     planner: Planner, target: bytes, source: bytes, revision: int, selection: KeySelection
-) -> AsyncGenerator[KeyDifference, None]:
+) -> AsyncGenerator[KeyDifference]:
     """The selected keys without their prefixes, each with two sides.
 
     The left side is the key below ``target`` now. The right side is the key below ``source`` at ``revision``, or now if

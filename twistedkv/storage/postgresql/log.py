@@ -172,7 +172,7 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
     def wal_writer(self, connection: Connection) -> Callable[[WALRow], object]:
         return _PreparedInsert(connection).write
 
-    def wal_rows(self, connection: Connection) -> Generator[WALRow, None, None]:
+    def wal_rows(self, connection: Connection) -> Generator[WALRow]:
         driver: Any = connection.connection.driver_connection
         try:
             with driver.cursor() as cursor, cursor.copy(_COPY) as copy:

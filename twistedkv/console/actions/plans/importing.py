@@ -73,7 +73,7 @@ async def plan_upload(
 
 async def _read_upload(
     session: ConsoleSession, upload: UploadedFile, reserve: Callable[[int], None], warn: Warn
-) -> AsyncGenerator[Sequence[KeyValue], None]:
+) -> AsyncGenerator[Sequence[KeyValue]]:
     """The records of a file with their new names, in batches. They are parsed in a thread.
 
     Args:

@@ -9,13 +9,13 @@ from twistedkv.console.jobs.job import JobState, PlanJob
 from twistedkv.console.sessions import ConsoleSession
 
 
-def apply_plan(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+def apply_plan(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
     """Apply the ``plan`` that a preview has shown, at most once, and follow its job."""
     session.check_may_change()
     return follow(session, session.jobs.apply(parameter_of(parameters, "plan", str)))
 
 
-def follow_job(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+def follow_job(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
     """Follow a ``job`` again, for example after the page was reloaded."""
     session.check_may_change()
     return follow(session, session.jobs.find(parameter_of(parameters, "job", str)))
@@ -32,7 +32,7 @@ async def list_jobs(session: ConsoleSession, parameters: Mapping[str, Any]) -> o
     return [_describe(session, job) for job in session.jobs.latest()]
 
 
-async def follow(session: ConsoleSession, job: PlanJob) -> AsyncGenerator[object, None]:
+async def follow(session: ConsoleSession, job: PlanJob) -> AsyncGenerator[object]:
     """Yield the state of a job until it has ended. A slow page misses states in between, but not the last one."""
     while job.state is JobState.RUNNING:
         done = job.done

@@ -71,7 +71,7 @@ class PlanRequest:
         subject: JobSubject,
         make: Callable[[Planner], Awaitable[Plan]],
         source_revision: SourceRevision | None = None,
-    ) -> AsyncGenerator[object, None]:
+    ) -> AsyncGenerator[object]:
         """Yield the progress of ``make``, and then the preview, or the states of the job.
 
         If the page hangs up before the plan is complete, the plan is cancelled.

@@ -19,7 +19,7 @@ from twistedkv.errors import Code, RPCError
 from twistedkv.keyspace.plans import kinds
 from twistedkv.keyspace.plans.kinds import EVERYTHING, ONLY_THE_KEY, KeySelection, ValueEdit
 
-Lines = AsyncGenerator[object, None]
+Lines = AsyncGenerator[object]
 
 
 def restore_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:

@@ -148,7 +148,7 @@ class LogDialect(Dialect):
 
         return write
 
-    def wal_rows(self, connection: Connection) -> Generator[WALRow, None, None]:
+    def wal_rows(self, connection: Connection) -> Generator[WALRow]:
         """All rows of the WAL, in order. They are not all in memory at once."""
         number, last = raft_log.c.number, 0
         page = select(*raft_log.c[WALRow._fields]).order_by(number).limit(ROWS_PER_PAGE)

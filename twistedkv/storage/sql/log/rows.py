@@ -17,7 +17,7 @@ class WALRow(NamedTuple):
     payload: bytes
 
 
-def replay(rows: Generator[WALRow, None, None], name: str, contents: WALContents) -> Iterator[tuple[WALRow, int]]:
+def replay(rows: Generator[WALRow], name: str, contents: WALContents) -> Iterator[tuple[WALRow, int]]:
     """Add all rows to ``contents``, which is empty. Yields each row with the highest index in it, 0 for a prologue.
 
     Raises:
