@@ -263,11 +263,12 @@ def _class(kind: type) -> Iterator[str]:
     """The blocks about a class, followed by the sections of its methods."""
     node, name = _node(kind), kind.__name__
     docstring = _Docstring.of(node)
+    bases = [text for text in map(ast.unparse, node.bases) if _is_known(kind, text.partition("[")[0])]
     if name in _CREATED_BY_USERS:
         (constructor,) = (each for each in node.body if isinstance(each, _Function) and each.name == "__init__")
         yield _code(_signature(name, _parameters(constructor, kind.__module__), ""))
-    elif bases := [text for text in map(ast.unparse, node.bases) if _is_known(kind, text.partition("[")[0])]:
-        yield _code(f"class {name}({', '.join(bases)})")
+    elif bases or node.type_params:
+        yield _code(f"class {name}{_type_parameters(node)}" + (f"({', '.join(bases)})" if bases else ""))
     yield from (_wrap(_markdown(each, name)) for each in docstring.paragraphs)
     if issubclass(kind, KVError) and kind.code is not KVError.code:
         yield f"Its `code` is `{kind.code.name}`."
@@ -284,6 +285,10 @@ def _class(kind: type) -> Iterator[str]:
         if not _is_property(definitions[0]) and _is_shown(kind, member):
             yield f"#### {name}.{member}"
             yield from _function(definitions, name, kind.__module__)
+
+
+def _type_parameters(node: ast.ClassDef) -> str:
+    return f"[{', '.join(map(ast.unparse, node.type_params))}]" if node.type_params else ""
 
 
 def _is_known(kind: type, base: str) -> bool:

@@ -62,7 +62,7 @@ def misindented_line(file: TextIO) -> int | None:
     file.seek(0)
     try:
         for token in yaml.scan(file, LOADER) if places else ():
-            start, end = ((mark.line, mark.column) for mark in (token.start_mark, token.end_mark))
+            start, end = ((mark.line, mark.column) for mark in (token.start_mark, token.end_mark) if mark)
             while getattr(token, "style", "") and places and start < places[0] < end:
                 places.popleft()
     except yaml.MarkedYAMLError as error:

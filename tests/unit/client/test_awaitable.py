@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import inspect
 import os
+from annotationlib import Format, get_annotations
 from collections.abc import AsyncGenerator
 from functools import partial
 
@@ -77,7 +78,7 @@ class InspectionTests(SynchronousTestCase):
         """A public method counts as a coroutine function exactly if its result can be awaited."""
         for kind in filter(inspect.isclass, (getattr(client, name) for name in client.__all__)):
             for name, method in inspect.getmembers(kind, inspect.isfunction):
-                result = str(method.__annotations__.get("return"))
+                result = get_annotations(method, format=Format.STRING).get("return", "")
                 is_async = inspect.iscoroutinefunction(inspect.unwrap(method)) or result.startswith("AwaitableDeferred")
                 if name.startswith("__") or not name.startswith("_"):
                     self.assertEqual(inspect.iscoroutinefunction(method), is_async, method)

@@ -5,6 +5,7 @@ import builtins
 import inspect
 import re
 import typing
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
@@ -53,7 +54,8 @@ class NameTests(SynchronousTestCase):
                 function = getattr(member, "fget", member)
                 is_public = not name.startswith("_") or name in ("__enter__", "__aenter__", "__aiter__", "__next__")
                 if is_public and inspect.isfunction(function) and not issubclass(kind, Exception):
-                    returned.update(re.findall(r"\b[A-Z]\w+", str(function.__annotations__.get("return"))))
+                    result = get_annotations(function, format=Format.STRING).get("return", "")
+                    returned.update(re.findall(r"\b[A-Z]\w+", result))
         returned.update(type(each).__name__ for each in vars(client.Key("k")).values() if not isinstance(each, bytes))
         self.assertIn("Lease", returned)
         self.assertEqual(returned - {*client.__all__, *dir(typing), "None", "Deferred", "Future"}, set())
