@@ -8,13 +8,13 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from twistedkv.admin.ages import age_text
 from twistedkv.admin.facts import NO_DIAGNOSIS, Finding, MemberFacts, Severity, names_of
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.fanout import ask_all
 from twistedkv.errors import Code, KVError, UserEmptyError
 from twistedkv.pb.diagnosis_pb2 import Rehearsal, RehearseRequest, RehearseResponse
+from twistedkv.text.ages import age_text
 
 VERIFY_WAIT_S: Final = 30.0  # The time to wait for a result, for callers that do not want to wait for a large store.
 

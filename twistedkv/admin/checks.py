@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import timedelta
 from typing import Final
 
-from twistedkv.admin.ages import age_text
 from twistedkv.admin.encryption import check_keys
 from twistedkv.admin.facts import (
     CERTIFICATE_ENDS,
@@ -25,6 +24,7 @@ from twistedkv.admin.facts import (
 from twistedkv.admin.latency import check_disks, check_distances, check_round_trips
 from twistedkv.admin.links import as_peers_see, check_links, is_running
 from twistedkv.admin.probe import STANDBY_WAITS
+from twistedkv.admin.quotas import HIGH, QuotaKind
 from twistedkv.admin.slowmembers import check_cpu, check_packet_loss
 from twistedkv.admin.space import advice_for_alarm, check_space
 from twistedkv.admin.stuck import check_stuck
@@ -33,7 +33,7 @@ from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
 from twistedkv.config.joining import REPLICA_SUFFIX
 from twistedkv.errors import MEMBER_WAITS
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.quotas.admin import HIGH, QuotaKind
+from twistedkv.text.ages import age_text
 
 _MIN_SKEW_S: Final = 1.0  # Smaller differences cannot be measured.
 _EXPIRES_SOON: Final = timedelta(days=30)

@@ -11,6 +11,7 @@ from typing import Final
 from cryptography import x509
 
 from twistedkv.admin.probe import MetricsResponse, ScrapedMetrics, probe, standby_state
+from twistedkv.admin.quotas import QuotaReport, read_quotas_at
 from twistedkv.admin.servers import ClusterStatus, get_cluster_status
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
@@ -23,7 +24,6 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.certificates_pb2 import Issued, ListRequest
 from twistedkv.pb.diagnosis_pb2 import InspectRequest, InspectResponse
 from twistedkv.protocols.tls.contexts import TLSConfig
-from twistedkv.quotas.admin import QuotaReport, read_quotas_at
 
 CERTIFICATE_ENDS: Final = "twistedkv_certificate_expiration_timestamp_seconds"
 CLIENT_CERTIFICATE_ENDS: Final = "twistedkv_client_certificate_expiration_timestamp_seconds"

@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 from typing import Final
 
-from twistedkv.admin.ages import age_text
 from twistedkv.admin.facts import ClusterFacts, Finding, MemberFacts, Severity, only_on, with_status
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.storage.volumes import volume_warning
+from twistedkv.text.ages import age_text
 
 _FULL: Final = 0.8  # A warning is given when this fraction of the quota is used.
 # A warning is given when more than this fraction of the files is unused, and that is also more than the same fraction

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from typing import Final
 
-from twistedkv.admin.ages import age_text
 from twistedkv.admin.facts import WORKLOAD_FILE_USABLE, ClusterFacts, Finding, MemberFacts, Severity, names_of, only_on
+from twistedkv.text.ages import age_text
 
 _ENDS: Final = "twistedkv_workload_ca_expiration_timestamp_seconds"
 _DUES: Final = "twistedkv_workload_ca_overdue_timestamp_seconds"

@@ -12,6 +12,7 @@ from typing import Final, NoReturn
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
+from twistedkv.agent.errors import CommandError
 from twistedkv.agent.messages import say
 from twistedkv.agent.reads import TrackedReads, text_of
 from twistedkv.agent.retries import RetryReporter
@@ -20,10 +21,9 @@ from twistedkv.agent.supervisor.restarts import RestartLock, RestartTiming, Supe
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.settings.tree import SettingNode
 from twistedkv.client.transport.channel import Channel
-from twistedkv.commanderrors import CommandError
 from twistedkv.errors import KVError
-from twistedkv.keyspace.printable import printable
 from twistedkv.scheduling.deferreds import first_of
+from twistedkv.text.printable import printable
 
 # Whoever may write a key must not be able to run code by it, or to redirect the program's traffic.
 _PROTECTED: Final = re.compile(

@@ -4,7 +4,7 @@ import sys
 from contextlib import suppress
 
 from twistedkv.config.redaction import without_secrets
-from twistedkv.keyspace.printable import printable
+from twistedkv.text.printable import printable
 
 
 def say(text: object) -> None:

@@ -7,17 +7,17 @@ from typing import Any, Final, NamedTuple
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
+from twistedkv.agent.errors import CommandError
 from twistedkv.agent.retries import PAUSES_S
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.channel import Channel
-from twistedkv.commanderrors import CommandError
 from twistedkv.errors import KVError, PermissionDeniedError
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 from twistedkv.scheduling.backoff import jittered
 from twistedkv.scheduling.deferreds import first_of
+from twistedkv.text.printable import printable
 
 # Keys that keep changing are used after this time, or after four times --settle if that is longer.
 MAX_SETTLE_S: Final = 5.0

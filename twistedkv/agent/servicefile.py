@@ -27,9 +27,9 @@ from twistedkv.files.home import expand_home
 from twistedkv.files.lines import control_character_line, undecodable_line
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.keyspace.yamlloader import LOADER, YAMLNode, load_nodes
-from twistedkv.plurals import counted
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.repeatederror import RepeatedError
+from twistedkv.text.plurals import counted
 
 MAX_FILE_BYTES: Final = 4 << 20
 MAX_CHECKS: Final = 32  # The most checks that one instance can have.

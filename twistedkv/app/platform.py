@@ -9,6 +9,7 @@ Most imports are inside the methods, because a process that only prints its help
 
 import socket
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 from random import Random, SystemRandom
 from threading import Event
@@ -151,7 +152,12 @@ class Platform:
         """Ask the other members for this member's identity; see ``server/bootstrap/firststart.py``."""
         from twistedkv.server.bootstrap.firststart import bootstrap_or_join
 
-        return await bootstrap_or_join(config, self.reactor, client_tls)
+        discover = None
+        if config.discovery_token:
+            from twistedkv.app.data.discovery import register  # Only this needs the client library.
+
+            discover = partial(register, config, self.reactor)
+        return await bootstrap_or_join(config, self.reactor, client_tls, discover=discover)
 
     async def responder_at(self, url: MemberURL, client_tls: ClientContext | None) -> tuple[int, int] | None:
         """See :func:`twistedkv.server.diagnosis.links.responder_at`."""

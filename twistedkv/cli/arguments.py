@@ -94,7 +94,7 @@ def warn_of_ignored(words: Sequence[str], after: str = "") -> None:
         after: the name of the last argument that is used, if there is one.
     """
     if words and not click.get_current_context().resilient_parsing:  # Otherwise the shell is completing a word.
-        from twistedkv.plurals import counted  # seldom needed
+        from twistedkv.text.plurals import counted  # seldom needed
 
         advice = f" after {after}; put quotes around text with spaces" if after else "; this command takes only options"
         with suppress(OSError):

@@ -328,7 +328,7 @@ def prepare_long_run(*modules: str, draws: bool = False) -> None:
         modules: those that a dependency imports late.
         draws: whether the command shows a progress bar or a live table.
     """
-    from twistedkv.lateimports import import_ahead
+    from twistedkv.app.process.lateimports import import_ahead
 
     import_ahead(*modules, without=() if draws else ("rich",))
 

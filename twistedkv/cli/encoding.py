@@ -93,7 +93,7 @@ def as_utf_8(data: bytes) -> bytes:
 
 def readable(data: bytes) -> str:
     """A stored key or value in one line of a table or a message."""
-    from twistedkv.keyspace.printable import printable  # Short commands such as put start faster without it.
+    from twistedkv.text.printable import printable  # Short commands such as put start faster without it.
 
     return printable(as_utf_8(data))
 

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from twistedkv.agent.errors import CommandError, ExitStatus, SignalError, file_error
 from twistedkv.cli.options import FORMATS, GlobalSettings
-from twistedkv.commanderrors import CommandError, ExitStatus, SignalError, file_error
 from twistedkv.errors import (
     NO_QUOTAS,
     NO_REPLY,

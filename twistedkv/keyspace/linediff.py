@@ -14,7 +14,7 @@ from typing import Final
 
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.keyspace.seqdiff import DiffHunk, common_length, diff_hunks, narrowed
-from twistedkv.plurals import counted
+from twistedkv.text.plurals import counted
 
 MAX_PREVIEW_LINES: Final = 40  # A preview shows at most this many differing lines of one value.
 _MAX_PARTS: Final = 5  # At most this many differing parts are marked in a line.

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from typing import Final
 
 from twistedkv.keyspace.parsing import Unquoted, Warn
-from twistedkv.keyspace.printable import printable
+from twistedkv.text.printable import printable
 
 _MAX_NAMED: Final = 20  # A warning names this many keys, and counts the others.
 

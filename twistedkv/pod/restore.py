@@ -14,10 +14,10 @@ from pathlib import Path
 from threading import Thread
 from typing import Final
 
+from twistedkv.agent.errors import file_error
 from twistedkv.app.data.stopped import DATA_ERRORS
 from twistedkv.app.restore import BackupSource, RestoreRequest, restore
 from twistedkv.app.restore.report import restore_lines, root_login_lines
-from twistedkv.commanderrors import file_error
 from twistedkv.config.options import Config
 from twistedkv.config.redaction import without_secrets
 from twistedkv.files.private import replace_file

@@ -18,7 +18,6 @@ from twistedkv.gocompat.words import quote
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.quotas_pb2 import Quota, Use
 from twistedkv.pb.rpc_pb2 import PutRequest
-from twistedkv.plurals import counted
 from twistedkv.protocols.rpc import Call
 from twistedkv.quotas.growth import NOTHING, GrowthEstimator, PrefixSize, puts_in, size_of_range
 from twistedkv.quotas.inflight import InFlight, Puts, WriteReservation, WriteWaiter
@@ -26,6 +25,7 @@ from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.state.apply import Applier
 from twistedkv.state.keyset import KeySet
 from twistedkv.state.operations import Transaction
+from twistedkv.text.plurals import counted
 
 LOG_INTERVAL_S: Final = 60.0  # The minimum time between two log lines about one prefix.
 

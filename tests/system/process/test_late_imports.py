@@ -1,6 +1,6 @@
 """A long-running process needs none of the package's files after its start, because an upgrade replaces them.
 
-If a test reports a missing module, add it to ``LATE_IMPORTS`` in ``twistedkv/lateimports.py``.
+If a test reports a missing module, add it to ``LATE_IMPORTS`` in ``twistedkv/app/process/lateimports.py``.
 """
 
 import ast
@@ -15,12 +15,12 @@ from pathlib import Path
 from tests import ROOT
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
-from twistedkv.lateimports import LATE_IMPORTS
+from twistedkv.app.process.lateimports import LATE_IMPORTS
 
 # Ends the process after its early imports, and prints its modules.
 _UNTIL_IMPORTED = """
 import os, pkgutil, sys
-from twistedkv import lateimports
+from twistedkv.app.process import lateimports
 
 def report(*modules, real=lateimports.import_ahead, **options):
     real(*modules, **options)
@@ -50,13 +50,13 @@ _LONG_COMMANDS = (
 _LOADING_BY_NAME = {
     "agent/supervisor/sentinels.py": "the script has a fixed path and arguments",
     "api/rest/site.py": "on import",
+    "app/process/lateimports.py": "at the start",
     "cli/command.py": "before the command runs",
     "cli/manual/pages.py": "a short command",
     "client/__init__.py": "for import statements",
     "client/greenlets.py": "only in applications with gevent",
     "client/loopthread.py": "only in applications with gevent",
     "console/files.py": "on import",
-    "lateimports.py": "at the start",
     "server/etcdfiles/packed.py": "the standard library",
     "setup/checks.py": "a short command",
     "setup/templates.py": "a short command",
@@ -110,7 +110,7 @@ class LateImportTests(CommandCase):
     def loaded(self, program: str, line: str, lacking: str = "") -> set[str]:
         command = [sys.executable, "-c", _UNTIL_IMPORTED, program, lacking, *line.split()]
         printed = subprocess.check_output(command, env=self.environment(), cwd=self.home, text=True, timeout=HANG_S)
-        self.assertIn("twistedkv.lateimports", printed.split(), line)
+        self.assertIn("twistedkv.app.process.lateimports", printed.split(), line)
         return set(printed.split())
 
     def test_commands(self) -> None:
@@ -128,12 +128,12 @@ class LateImportTests(CommandCase):
         options = "--enable-ui --backup-dir=s3://bucket --auth-token=jwt,sign-method=HS256,priv-key=key"
         loaded = self.loaded("app", f"{options} --storage=postgresql://kv@127.0.0.1/kv")
         self.assertIn("psycopg", loaded)
-        unused = ("server.bootstrap.dns", "server.bootstrap.token", "config.goyaml", "client.client")
+        unused = ("server.bootstrap.dns", "app.data.discovery", "config.goyaml", "client.client")
         self.assertEqual(_still_missing(loaded) - {f"twistedkv.{name}" for name in unused}, set())
 
     def test_member_with_other_storages(self) -> None:
         """No late import is covered only because an optional feature happens to load the same module."""
-        unused = ("server.bootstrap.dns", "server.bootstrap.token", "config.goyaml", "client.client")
+        unused = ("server.bootstrap.dns", "app.data.discovery", "config.goyaml", "client.client")
         unused += ("app.member.console", "console.", "app.restore.verifyworker")
         unneeded = (*(f"twistedkv.{name}" for name in unused), "boto", "jwt", "yaml")
         for option in ("", "--storage=memory:", "--storage=mysql://kv@127.0.0.1/kv"):

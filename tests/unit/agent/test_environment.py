@@ -6,7 +6,7 @@ import os
 from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.agent import environment, retries
 from twistedkv.agent.environment import ProgramEnvironment, variables_of
-from twistedkv.commanderrors import CommandError
+from twistedkv.agent.errors import CommandError
 
 
 class VariableTests(MemoryCommandCase):

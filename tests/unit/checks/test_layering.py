@@ -14,11 +14,11 @@ from tests import ROOT
 # The modules and folders of a package that are not listed are above those that are, and may import each other.
 # So may those that are joined by "+".
 ORDER = {
-    "twistedkv": "errors commanderrors plurals lateimports files scheduling gocompat pb config raft storage "
+    "twistedkv": "errors text files scheduling gocompat pb config raft storage "
     "plugins state protocols client keyspace agent server quotas admin api console app setup cli embed testing",
     "twistedkv.storage": "optional volumes backend checksums keyring columns interfaces urls paging previous lookups "
     "mvcc wal sql mysql postgresql",
-    "twistedkv.agent": "messages retries reads listening nodes http dns supervisor templates environment "
+    "twistedkv.agent": "errors messages retries reads listening nodes http dns supervisor templates environment "
     "servicefile registration",
     "twistedkv.agent.dns": "wire hosts answers responder udp service",
     "twistedkv.agent.http": "blocking replies connections consul catalog service",
@@ -125,6 +125,11 @@ class ProductTests(SynchronousTestCase):
             if any(within(other, "click") for other in imports("twistedkv")[name])
         ]
         self.assertEqual(importing, [])
+
+    def test_member_does_not_import_the_client(self):
+        """The packages that serve requests reach the client library neither directly nor through other modules."""
+        serving = reached("twistedkv", ["twistedkv.server", "twistedkv.quotas", "twistedkv.api"])
+        self.assertEqual([name for name in serving if within(name, "twistedkv.client")], [])
 
     def test_no_circles(self):
         """No module imports itself through others."""

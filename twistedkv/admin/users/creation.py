@@ -9,13 +9,13 @@ from twistedkv.admin.users.invitations import issue_invitation
 from twistedkv.admin.users.teams import TeamGrant, grant_lines
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError, RoleExistsError, RPCError, UserExistsError
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission, UserAddOptions
 from twistedkv.pb.certificates_pb2 import Invitation, InviteRequest, Issued, ListRequest
 from twistedkv.protocols.tls.spiffe import SCHEME
 from twistedkv.state.auth.store import ROOT
+from twistedkv.text.printable import printable
 
 
 @dataclass(frozen=True, slots=True)

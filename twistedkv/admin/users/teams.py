@@ -10,9 +10,9 @@ from twistedkv.client.discovery.nodes import AGENTS, NODES
 from twistedkv.client.discovery.statuses import STATUSES
 from twistedkv.keyspace.consulkeys import ATTRIBUTES, LOCKS, SESSIONS
 from twistedkv.keyspace.prefixes import may_lack_slash
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.keys import FROM_KEY, prefix_end
+from twistedkv.text.printable import printable
 
 _DISCOVERY: Final = (SERVICES, STATUSES)
 _SHARED: Final = (*_DISCOVERY, RESTARTS.encode())  # Each team gets only a part of these prefixes.

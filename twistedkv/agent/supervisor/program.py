@@ -20,11 +20,11 @@ from typing import Final
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IDelayedCall
 
+from twistedkv.agent.errors import CommandError
 from twistedkv.agent.messages import say
 from twistedkv.agent.supervisor.processtree import Process, ProcessTree, child_process, send
 from twistedkv.agent.supervisor.sentinels import SentinelProcesses
 from twistedkv.agent.supervisor.terminal import foreground_group, take_back_terminal
-from twistedkv.commanderrors import CommandError
 from twistedkv.scheduling.commands import AWAITED
 from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.scheduling.reactor import Reactor

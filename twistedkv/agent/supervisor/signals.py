@@ -10,11 +10,11 @@ from typing import Any, Final
 
 from twisted.internet.defer import Deferred, DeferredQueue
 
+from twistedkv.agent.errors import CommandError, SignalError
 from twistedkv.agent.supervisor.program import STOP_SIGNALS, Program
 from twistedkv.agent.supervisor.reaping import reaping_orphans
 from twistedkv.agent.supervisor.sentinels import CAUGHT_SIGNALS
 from twistedkv.agent.supervisor.terminal import foreground_group, suspend
-from twistedkv.commanderrors import CommandError, SignalError
 from twistedkv.scheduling.deferreds import first_of
 from twistedkv.scheduling.reactor import Reactor
 

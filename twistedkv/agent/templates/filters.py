@@ -13,10 +13,10 @@ from typing import Any, Final, NoReturn
 import yaml
 from jinja2 import Undefined
 
+from twistedkv.agent.errors import CommandError
 from twistedkv.agent.http.catalog import described
 from twistedkv.agent.reads import text_of
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.commanderrors import CommandError
 
 
 class _Binary:

@@ -5,13 +5,13 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Final
 
+from twistedkv.agent.errors import CommandError
 from twistedkv.agent.messages import say
 from twistedkv.agent.reads import text_of
 from twistedkv.agent.templates.filters import value_of
 from twistedkv.client.discovery.instances import Instance, is_service_name, one_per_address
-from twistedkv.commanderrors import CommandError
 from twistedkv.keyspace.prefixes import PrefixOverlap, slash_advice
-from twistedkv.keyspace.printable import printable
+from twistedkv.text.printable import printable
 
 Read = Callable[[bytes, bool], dict[bytes, bytes]]  # A blocking version of TrackedReads.read.
 # Returns the passing instances of a service, or of all services for an empty name. It blocks.

@@ -20,9 +20,9 @@ from typing import Final
 
 from twisted.internet.task import deferLater
 
+from twistedkv.agent.errors import CommandError, ExitStatus
 from twistedkv.agent.messages import say
 from twistedkv.agent.supervisor import Program
-from twistedkv.commanderrors import CommandError, ExitStatus
 from twistedkv.files.access import FilePermissions
 from twistedkv.files.private import OTHERS, creating, overwrite_file, sync_directory
 from twistedkv.scheduling.deferreds import first_of

@@ -8,6 +8,7 @@ from twisted.internet.defer import Deferred, DeferredQueue
 from twisted.internet.task import deferLater
 from twisted.internet.threads import blockingCallFromThread
 
+from twistedkv.agent.errors import CommandError, file_error
 from twistedkv.agent.messages import say
 from twistedkv.agent.reads import TrackedReads
 from twistedkv.agent.retries import RetryReporter
@@ -22,7 +23,6 @@ from twistedkv.client.discovery.outages import ServerProbe
 from twistedkv.client.discovery.statuses import STATUSES, entries_in, passing, statuses_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_lasting
-from twistedkv.commanderrors import CommandError, file_error
 from twistedkv.errors import KVError, PermissionDeniedError
 from twistedkv.scheduling.deferreds import first_of
 

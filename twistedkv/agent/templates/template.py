@@ -13,15 +13,15 @@ from jinja2 import BaseLoader, Environment, StrictUndefined, TemplateNotFound, T
 from jinja2.sandbox import SandboxedEnvironment
 from twisted.internet.task import deferLater
 
+from twistedkv.agent.errors import CommandError
 from twistedkv.agent.templates.filters import FILTERS, encoded, written
 from twistedkv.agent.templates.functions import TemplateFunctions
 from twistedkv.agent.templates.lines import END_LINE, end_line, with_whole_lines
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.commanderrors import CommandError
 from twistedkv.errors import KVError
 from twistedkv.files.lines import undecodable_line
-from twistedkv.keyspace.printable import printable
 from twistedkv.scheduling.reactor import Reactor
+from twistedkv.text.printable import printable
 
 _EDIT_CHECK_S: Final = 1.0  # How often the files are checked for changes.
 # This is how Jinja2 names the type in its errors.

@@ -1,9 +1,9 @@
-"""Chooses the modules that a member's process imports at its start; see :mod:`twistedkv.lateimports`."""
+"""Chooses the modules that a member's process imports at its start; see :mod:`twistedkv.app.process.lateimports`."""
 
 from twisted.logger import Logger
 
+from twistedkv.app.process.lateimports import import_ahead
 from twistedkv.config.options import Config
-from twistedkv.lateimports import import_ahead
 
 _log = Logger()
 
@@ -20,7 +20,7 @@ def import_for_member(config: Config) -> None:
         "twistedkv.app.member.console twistedkv.console.sessions twistedkv.console.site": config.enable_ui,
         "twistedkv.app.restore.verifyworker": config.backup_dir,
         "twistedkv.server.bootstrap.dns": config.discovery_srv,
-        "twistedkv.server.bootstrap.token": config.discovery_token,
+        "twistedkv.app.data.discovery": config.discovery_token,
     }
     # These modules are imported by their names, and not by statements.
     modules = ["boto3.s3.inject"] if uses_s3 else []

@@ -6,13 +6,13 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from twistedkv.admin.ages import age_text
 from twistedkv.app.restore.pointintime import BackupSource, RestoreRequest, RestoreResult
 from twistedkv.app.restore.trustplan import ROOT_DAYS, CAOutcome, names_of
 from twistedkv.server.backup.replay import RestoredState
 from twistedkv.server.backup.s3 import SCHEME
 from twistedkv.server.backup.windows import time_text
 from twistedkv.storage.wal.files import WAL
+from twistedkv.text.ages import age_text
 
 _MAX_SKEW_S: Final = 5  # A backup that is dated further ahead than this shows a wrong clock.
 _WITHOUT_CA: Final = (

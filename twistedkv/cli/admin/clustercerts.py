@@ -20,10 +20,10 @@ from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import live, show_table
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import Code, KVError
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb import methods
 from twistedkv.pb.methods import Method
+from twistedkv.text.printable import printable
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel

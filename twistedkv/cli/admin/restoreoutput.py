@@ -9,7 +9,6 @@ from typing import Final
 
 import click
 
-from twistedkv.admin.ages import age_text
 from twistedkv.app.data.urls import shown_storage
 from twistedkv.app.hints import tkv
 from twistedkv.app.restore import BackupSource, RestoreRequest, RestoreResult, VerifyResult, restore, verify
@@ -23,6 +22,7 @@ from twistedkv.config.options import Config
 from twistedkv.files import layout
 from twistedkv.server.backup.names import Backup
 from twistedkv.server.backup.windows import RestoreTarget
+from twistedkv.text.ages import age_text
 
 _COPIED_OPTIONS: Final = (  # These options of the restore are copied into the command that starts the member.
     *("address", "wal-dir", "storage-password-command"),

@@ -32,7 +32,7 @@ from twistedkv.cli.output import write_lines
 from twistedkv.cli.signals import unwinding_on_signals
 from twistedkv.cli.terminal import progress
 from twistedkv.gocompat.sizes import size_text
-from twistedkv.plurals import counted
+from twistedkv.text.plurals import counted
 
 # _repeated_if_aborted() pauses for these times before its retries.
 PAUSES_S: Final = (0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0)

@@ -13,6 +13,7 @@ from twisted.internet.defer import CancelledError
 from twisted.internet.task import LoopingCall, deferLater
 from twisted.python.failure import Failure
 
+from twistedkv.admin.quotas import read_quotas
 from twistedkv.cli.arguments import separator_option
 from twistedkv.cli.command import Command, current_settings, prepare_long_run
 from twistedkv.cli.encoding import key_bytes, readable, typed_bytes
@@ -31,7 +32,6 @@ from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
-from twistedkv.quotas.admin import read_quotas
 
 _WINDOW: Final = 10  # The rates are averaged over this many intervals.
 _MAX_ROWS: Final = 20  # This limit applies if there is no terminal.

@@ -20,7 +20,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.keyspace.comparing import KeyDifference, differences
 from twistedkv.keyspace.linediff import DiffLimits, DiffLine, DiffMark, line_diff
-from twistedkv.keyspace.printable import printable
+from twistedkv.text.printable import printable
 
 _FAILED = 2  # Like diff(1), the command exits with this status if the comparison fails.
 VALUE_WIDTH = 72  # A value takes at most this many columns beside its key.

@@ -19,8 +19,8 @@ from twistedkv.cli.terminal import progress, show_table, styled
 from twistedkv.client.kv.history import KeyHistory, KeyRevision
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
-from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.timeparse import time_text
+from twistedkv.text.printable import printable
 
 _TITLES: Final = ("REVISION", "TIME", "CHANGE", "VERSION", "AUTHOR", "VALUE")
 _OPTIONAL: Final = (1, 4)  # The indexes in _TITLES of the columns that are left out if they are empty.

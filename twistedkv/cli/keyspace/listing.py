@@ -19,7 +19,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError, UserNotFoundError
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb.keys import FROM_KEY, prefix_end, prefix_range
-from twistedkv.plurals import counted
+from twistedkv.text.plurals import counted
 
 # By default, sizes are shown for up to this many keys. With more keys, reading all values would take long.
 _MAX_SIZED: Final = 10_000

@@ -10,7 +10,7 @@ from twistedkv.cli.terminal import styled
 from twistedkv.keyspace.comparing import KeyDifference
 from twistedkv.keyspace.plans.plan import OmittedKeys, Plan, PlannedChange
 from twistedkv.keyspace.redaction import looks_secret
-from twistedkv.plurals import counted
+from twistedkv.text.plurals import counted
 
 _INDENT: Final = "    "
 

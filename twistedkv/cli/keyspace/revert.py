@@ -43,7 +43,7 @@ from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.keyspace.timeparse import time_text
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.rpc_pb2 import RangeRequest
-from twistedkv.plurals import counted
+from twistedkv.text.plurals import counted
 
 if TYPE_CHECKING:
     from twistedkv.app.restore.savedkeys import SavedState

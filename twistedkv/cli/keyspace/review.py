@@ -24,7 +24,7 @@ from twistedkv.keyspace.plans.plan import KeyAction, OmissionReason, Plan, Plann
 from twistedkv.keyspace.plans.planner import LeasePolicy, Planner
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
-from twistedkv.plurals import counted
+from twistedkv.text.plurals import counted
 
 AGAIN: Final = "run the command again to see what would change now"
 _QUOTA_HINT: Final = (

@@ -42,7 +42,7 @@ from twistedkv.keyspace.records import ExportFormat, RecordError, json_format, y
 from twistedkv.keyspace.syntax import CHUNK
 from twistedkv.keyspace.transfer import ImportSource, export_keys
 from twistedkv.pb.kv_pb2 import KeyValue
-from twistedkv.plurals import counted
+from twistedkv.text.plurals import counted
 
 _BATCH_KEYS: Final = 2000  # This many keys are read from a file at a time.
 

@@ -1,1 +1,1 @@
-"""``quota``, and the tables of usage and limits. :mod:`twistedkv.quotas.admin` asks the members."""
+"""``quota``, and the tables of usage and limits. :mod:`twistedkv.admin.quotas` asks the members."""

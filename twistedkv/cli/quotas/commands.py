@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import click
 from click.shell_completion import CompletionItem
 
+from twistedkv.admin.quotas import QuotaKind, QuotaSubject, QuotaUsage, merge, quoted_name, read_quotas, set_quota
 from twistedkv.cli.command import Group, current_settings
 from twistedkv.cli.completion import complete_key, quietly
 from twistedkv.cli.encoding import as_utf_8, key_bytes
@@ -22,9 +23,8 @@ from twistedkv.keyspace.prefixes import may_lack_slash, slash_advice
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, SetQuotaRequest, SetQuotaResponse
-from twistedkv.plurals import counted
-from twistedkv.quotas.admin import QuotaKind, QuotaSubject, QuotaUsage, merge, quoted_name, read_quotas, set_quota
 from twistedkv.state.cluster.quotas import LIMITS, PREFIX_LIMITS, USER_LIMITS
+from twistedkv.text.plurals import counted
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel

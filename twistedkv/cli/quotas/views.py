@@ -5,11 +5,11 @@ from typing import Final
 
 import click
 
+from twistedkv.admin.quotas import QuotaKind, QuotaReport, QuotaSubject, QuotaUsage
 from twistedkv.cli.encoding import readable
 from twistedkv.cli.output import show
 from twistedkv.cli.terminal import styled, table_lines
-from twistedkv.keyspace.printable import printable
-from twistedkv.quotas.admin import QuotaKind, QuotaReport, QuotaSubject, QuotaUsage
+from twistedkv.text.printable import printable
 
 _BAR_WIDTH: Final = 10
 _TITLES: Final = ("QUOTA", "OF", "USED", "LIMIT", "SHARE", "NOTES")

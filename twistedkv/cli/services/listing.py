@@ -7,7 +7,6 @@ from typing import Final
 
 import click
 
-from twistedkv.admin.ages import age_text
 from twistedkv.agent.http.catalog import described_status
 from twistedkv.agent.messages import say
 from twistedkv.cli.command import Command, current_settings
@@ -19,7 +18,8 @@ from twistedkv.client.discovery.instances import SERVICES, is_service_name
 from twistedkv.client.discovery.statuses import STATUSES, State, Status, read_entries, statuses_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
-from twistedkv.keyspace.printable import printable
+from twistedkv.text.ages import age_text
+from twistedkv.text.printable import printable
 
 _ANY: Final = "any"
 _DETAILS_LENGTH: Final = 100  # A table shows at most this many characters of the details. JSON has the whole text.

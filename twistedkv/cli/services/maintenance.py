@@ -28,7 +28,7 @@ from twistedkv.client.discovery.statuses import (
     statuses_of,
 )
 from twistedkv.client.transport.channel import Channel
-from twistedkv.keyspace.printable import printable
+from twistedkv.text.printable import printable
 
 REACTION_S: Final = 5.0  # The programs that have registered the instances get this long to react.
 

@@ -19,8 +19,8 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.http import FORM, HTTPClient
 from twistedkv.errors import Code, KVError, RPCError
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.text.printable import printable
 
 TIMEOUT_S: Final = 60.0  # The timeout is long enough for a directory with a million keys.
 # These are etcd's error codes.

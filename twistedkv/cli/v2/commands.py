@@ -28,8 +28,8 @@ from twistedkv.cli.terminal import prompting
 from twistedkv.cli.v2.client import V2Client, current_endpoint, is_text, v2_client
 from twistedkv.cli.v2.copying import SkippedKeys, V2Importer, plan_export
 from twistedkv.client.transport.channel import Channel
-from twistedkv.plurals import counted
 from twistedkv.state.cluster.versions import major_minor
+from twistedkv.text.plurals import counted
 
 _NO_V2_API: Final = (3, 6)  # etcd has no v2 API since this version.
 _HIDDEN: Final = (

@@ -30,11 +30,11 @@ from twistedkv.keyspace.plans.executor import PlanStoppedError
 from twistedkv.keyspace.plans.kinds import plan_import
 from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, Plan, PlannedChange
 from twistedkv.keyspace.plans.planner import Planner
-from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.validity import broken_format
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
-from twistedkv.plurals import counted
+from twistedkv.text.plurals import counted
+from twistedkv.text.printable import printable
 
 # Writes run in parallel, because each one waits for the disk and the v2 API has no transactions.
 _CONNECTIONS: Final = 16

@@ -3,14 +3,14 @@
 from collections.abc import Mapping
 from typing import Any
 
+from twistedkv.admin.quotas import QuotaSubject, read_quotas
 from twistedkv.console.encoding import base64_of
 from twistedkv.console.monitor import TIMEOUT_S
 from twistedkv.console.sessions import ConsoleSession
-from twistedkv.quotas.admin import QuotaSubject, read_quotas
 
 
 async def list_quotas(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
-    """The ``subjects`` that the user may see, and ``notes``; see :func:`~twistedkv.quotas.admin.read_quotas`.
+    """The ``subjects`` that the user may see, and ``notes``; see :func:`~twistedkv.admin.quotas.read_quotas`.
 
     ``isOneMember`` says that the other members were not asked, because only this one knows the user.
     """

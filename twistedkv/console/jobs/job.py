@@ -14,9 +14,9 @@ from twistedkv.console.outages import describe_failure
 from twistedkv.errors import KVError
 from twistedkv.keyspace.plans.executor import PlanExecutor, PlanReceipt, UncertainError
 from twistedkv.keyspace.plans.plan import Plan
-from twistedkv.keyspace.printable import printable
 from twistedkv.protocols.status import for_client
 from twistedkv.scheduling.deferreds import DeferredGroup
+from twistedkv.text.printable import printable
 
 CONSOLE_STOPPED: Final = "the console was stopped"
 _ABORTED: Final = f"{CONSOLE_STOPPED} before the cluster responded, so one more transaction may have been applied"

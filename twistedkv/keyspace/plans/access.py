@@ -17,9 +17,9 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError, PermissionDeniedError, RequestTooLargeError, RPCError, TooManyOpsError
 from twistedkv.keyspace.comparing import MAX_TXN_OPS, REPEATABLE_TXN, read_keys
 from twistedkv.keyspace.plans.plan import OmissionReason
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
+from twistedkv.text.printable import printable
 
 # The most forbidden keys that a plan may have. Finding each one takes at least one refused request.
 MAX_FORBIDDEN: Final = 200

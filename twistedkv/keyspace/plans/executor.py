@@ -23,9 +23,9 @@ from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import Code, KVError, LeaseNotFoundError, NoSpaceError, RPCError
 from twistedkv.keyspace.plans.outcome import TransactionProbe
 from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Plan
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.scheduling.deferreds import all_of
+from twistedkv.text.printable import printable
 
 TIMEOUT_S: Final = 30.0  # How long to retry while the cluster does not answer, such as during an election.
 _PAUSE_S: Final = 0.5  # The pause between two attempts.

@@ -21,9 +21,9 @@ from twistedkv.keyspace.plans.flags import EarlierFlags
 from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, OmittedKeys, Plan, PlannedChange
 from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.keyspace.plans.units import ByteSpool
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import KeyValue
+from twistedkv.text.printable import printable
 
 _IMPORT_KEYS: Final = 5000  # This many keys are sorted or compared at a time.
 _MAX_FOLDERS: Final = 1000  # An import looks for other keys in at most this many folders. Each folder takes a request.

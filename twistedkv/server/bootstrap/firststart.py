@@ -7,7 +7,7 @@ later starts, the identity and the members come from the WAL, and the bootstrap 
 Sources: etcd ``server/etcdserver/{bootstrap,cluster_util}.go``. Unlike etcd, this queries all members in parallel.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -59,6 +59,7 @@ async def bootstrap_or_join(
     reactor: Reactor,
     client_tls: ClientContext | None,
     *,
+    discover: Callable[[], Awaitable[InitialCluster]] | None = None,
     resolver: IResolver | None = None,
 ) -> BootstrapPlan:
     """Determine the identity and the initial WAL of a member that has no WAL yet.
@@ -68,6 +69,7 @@ async def bootstrap_or_join(
 
     Args:
         client_tls: the TLS context for https URLs of peers; it must offer only the protocol ``http/1.1``.
+        discover: with ``--discovery-token``, registers this member and returns all members of the new cluster.
         resolver: the resolver for ``--discovery-srv``; the system's by default.
 
     Raises:
@@ -79,10 +81,8 @@ async def bootstrap_or_join(
             "cluster vote: run `tkv member add --replica` on a running cluster, and use the settings that it prints"
         )
     cluster, token = config.initial_cluster, config.initial_cluster_token
-    if config.discovery_token:
-        from twistedkv.server.bootstrap.token import register  # Only this needs the client library.
-
-        cluster, token = await register(config, reactor), config.discovery_token
+    if discover:
+        cluster, token = await discover(), config.discovery_token
         _log.info("discovered the members {cluster}", cluster=str(cluster))
     if config.discovery_srv:
         from twistedkv.server.bootstrap.dns import discover_members, system_resolver  # Only this needs twisted.names.

@@ -12,7 +12,7 @@ from twisted.application.service import IServiceMaker
 from twisted.plugin import getPlugins
 
 from tests import ROOT
-from twistedkv.lateimports import import_ahead
+from twistedkv.app.process.lateimports import import_ahead
 
 gc.disable()  # imports create almost no garbage
 for name in (

@@ -11,13 +11,13 @@ from twisted.internet.threads import blockingCallFromThread
 
 from tests.support.discovery.readers import ReaderCase, web
 from twistedkv.agent import retries
+from twistedkv.agent.errors import CommandError
 from twistedkv.agent.templates import Template, renderer
 from twistedkv.agent.templates.output import OutputFile
 from twistedkv.client.discovery.checks import in_thread
 from twistedkv.client.discovery.instances import SERVICES
 from twistedkv.client.discovery.outages import GRACE_S
 from twistedkv.client.discovery.statuses import maintenance_key
-from twistedkv.commanderrors import CommandError
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.methods import RANGE

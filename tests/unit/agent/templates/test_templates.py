@@ -17,9 +17,9 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.selection import slow
+from twistedkv.agent.errors import CommandError
 from twistedkv.agent.templates import Template, TemplateFunctions
 from twistedkv.client import Instance, instances_in
-from twistedkv.commanderrors import CommandError
 
 _TEXT = st.text(st.characters(codec="utf-8", exclude_characters="\0\ufeff") | st.sampled_from("'\"\\$`\n\r #:\x85"))
 _WORDS = _TEXT | st.sampled_from(["no", "1.10", "~", "- a", "a: b", "$(echo a)", "a...\n", "a b " * 100])

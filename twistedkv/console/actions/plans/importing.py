@@ -14,9 +14,9 @@ from twistedkv.keyspace.plans.kinds import ImportScope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
 from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.keyspace.prefixes import PrefixOverlap
-from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.records import RecordError, read_records
 from twistedkv.pb.kv_pb2 import KeyValue
+from twistedkv.text.printable import printable
 
 _BATCH_RECORDS: Final = 1000  # Only this many records are parsed at a time, because a thread cannot be cancelled.
 _BATCH_BYTES: Final = 1 << 20

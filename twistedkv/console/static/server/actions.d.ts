@@ -215,7 +215,7 @@ declare namespace server {
   type Verdict = { isAllowed: boolean; grants: (etcd.Permission & { role: string })[] };
   type Access = { roles: string[]; isRoot: boolean; read: Verdict; write: Verdict };
 
-  // Quotas; see quotas/admin.py
+  // Quotas; see admin/quotas.py
   type Limit = "size_bytes" | "keys" | "writes" | "reads" | "watches" | "leases";
   type Meter = { name: Limit; used: number; limit: number | null; isHigh: boolean; isDefault: boolean; member: string };
   type QuotaSubject = {

@@ -46,9 +46,9 @@ from twistedkv.client.discovery.statuses import Maintenance, State, Status, main
 from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
 from twistedkv.scheduling.deferreds import all_of
+from twistedkv.text.printable import printable
 
 MAX_SERVICES: Final = 1000
 

@@ -26,11 +26,11 @@ from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_temporary
 from twistedkv.errors import CompactedError, FutureRevisionError, KVError
-from twistedkv.keyspace.printable import printable
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import RANGE, TXN
 from twistedkv.pb.rpc_pb2 import RangeRequest, TxnRequest
 from twistedkv.scheduling.deferreds import all_of
+from twistedkv.text.printable import printable
 
 _CHECK_INTERVAL_S: Final = 5.0
 _CATALOG_LAG_S: Final = 1.0

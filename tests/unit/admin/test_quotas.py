@@ -8,8 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.clientside.facts import member
 from twistedkv.admin.checks import run_checks
 from twistedkv.admin.facts import ClusterFacts, Severity
+from twistedkv.admin.quotas import QuotaReport, merge
 from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, QuotaUse, Use, UserUse
-from twistedkv.quotas.admin import QuotaReport, merge
 
 
 def shop(**use):

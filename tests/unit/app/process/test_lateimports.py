@@ -5,7 +5,7 @@ import sys
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv import lateimports
+from twistedkv.app.process import lateimports
 
 
 class ImportAheadTests(SynchronousTestCase):
@@ -18,7 +18,7 @@ class ImportAheadTests(SynchronousTestCase):
             if name == "first":
                 raise error
 
-        self.patch(lateimports, "LATE_IMPORTS", {".lateimports": "unneeded.part .second"})
+        self.patch(lateimports, "LATE_IMPORTS", {".app.process.lateimports": "unneeded.part .second"})
         self.patch(lateimports, "import_module", import_module)
         lateimports.import_ahead("first", without=["unneeded"], warn=warnings.append)
         self.assertEqual(tried, ["first", "twistedkv.second"])
