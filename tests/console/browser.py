@@ -49,6 +49,9 @@ def browser() -> Browser:
     options = ["--no-sandbox", f"--disable-features={','.join(UNUSED_FEATURES)}"]  # root has no sandbox
     started = playwright.chromium.launch(executable_path=path, args=options)
     atexit.register(started.close)
+    # This runs before the two above. They wait forever unless Playwright's loop is the running one, and each test ends
+    # by unsetting it.
+    atexit.register(_set_running_loop, _get_running_loop())
     return started
 
 
