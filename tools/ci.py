@@ -7,13 +7,18 @@ import argparse
 import os
 import re
 import shlex
+import signal
 import subprocess
 import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from functools import partial
+from subprocess import DEVNULL, PIPE, STDOUT
+from threading import Thread
+from typing import Final, TextIO
 
 TRIAL: Final = (".venv/bin/python", "-m", "twisted.trial")
 # The only tests that --retry repeats, by module, class or ID. The reason must lie outside the product: an occasional
@@ -22,6 +27,9 @@ RETRIED: Final = {
     "tests.console.test_tree": "Chromium can crash, or miss Playwright's timeout, while other tests load the machine.",
 }
 MAX_RETRIED: Final = 2  # More failed tests than this are not a coincidence.
+DEFAULT_LIMIT_S: Final = 3600
+TIMED_OUT: Final = 124  # The status of a command that has exceeded its time limit, as with timeout(1).
+_LAST_OUTPUT_S: Final = 10
 _MAX_LISTED: Final = 6  # With this limit, the summary of a failed step fits into 30 lines.
 _MAX_ERROR_CHARS: Final = 200
 
@@ -80,19 +88,34 @@ class Step:
         return {test: traceback for test, traceback in self.first.failures.items() if test not in failed_again}
 
 
-def run_command(command: Sequence[str]) -> Run:
-    """Run a command, and show its output while it runs."""
+def run_command(command: Sequence[str], limit_s: float = DEFAULT_LIMIT_S) -> Run:
+    """Run a command, and show its output while it runs. After ``limit_s``, kill it with its child processes."""
     print(f"\n==> {shlex.join(command)}", flush=True)
     started_s, lines = time.monotonic(), []
-    with subprocess.Popen(
-        command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"
-    ) as process:
-        assert process.stdout is not None
-        for line in process.stdout:
+    process = subprocess.Popen(
+        command, stdin=DEVNULL, stdout=PIPE, stderr=STDOUT, text=True, errors="replace", process_group=0
+    )
+    # A process that has left the group can keep the pipe open, so only this thread waits for the end of the output.
+    reader = Thread(target=_show_output, args=(process.stdout, lines), daemon=True)
+    reader.start()
+    try:
+        status = process.wait(limit_s)
+    except subprocess.TimeoutExpired:
+        status = TIMED_OUT
+    finally:
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+    reader.join(_LAST_OUTPUT_S)
+    print(f"<== exit status {status} after {time.monotonic() - started_s:.0f} s", flush=True)
+    return Run(status, "".join(lines))
+
+
+def _show_output(output: TextIO, lines: list[str]) -> None:
+    with output:
+        for line in output:
             print(line, end="", flush=True)
             lines.append(line)
-    print(f"<== exit status {process.returncode} after {time.monotonic() - started_s:.0f} s", flush=True)
-    return Run(process.returncode, "".join(lines))
 
 
 def run_steps(
@@ -110,7 +133,7 @@ def run_steps(
     for target in targets:
         first, retry = run(["make", "--no-print-directory", target]), None
         are_listed = all(any(f"{test}.".startswith(f"{name}.") for name in retried) for test in first.failures)
-        if are_listed and 0 < len(first.failures) <= MAX_RETRIED:
+        if are_listed and first.status != TIMED_OUT and 0 < len(first.failures) <= MAX_RETRIED:
             # As in the first run, the tests get a worker process. The first run's logs are kept.
             retry = run([*TRIAL, "--jobs=1", "--temp-directory=_trial_temp_retry", *first.failures])
         steps.append(Step(target, first, retry))
@@ -138,10 +161,11 @@ def summary(steps: Sequence[Step], *, is_on_github: bool = False) -> list[str]:
 
 
 def _failure_lines(step: Step) -> list[str]:
+    title = f"make {step.target}{' exceeded its time limit' if step.last.status == TIMED_OUT else ''}"
     if step.target.startswith("install-"):
-        return [f"INSTALLATION FAILED: make {step.target}", "No test has failed. To repeat it, run that command.", ""]
+        return [f"INSTALLATION FAILED: {title}", "No test has failed. To repeat it, run that command.", ""]
     listed = list(step.last.failures.items())[:_MAX_LISTED]
-    lines = [f"STEP FAILED: make {step.target}"]
+    lines = [f"STEP FAILED: {title}"]
     for test, traceback in listed:
         lines += [f"  {test}", f"      {_error_of(traceback)}"]
     if unlisted := len(step.last.failures) - len(listed):
@@ -162,9 +186,13 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tools.ci", description=__doc__)
     parser.add_argument("--keep-going", action="store_true", help="run the remaining steps after one has failed")
     parser.add_argument("--retry", action="store_true", help="repeat a failed test once if it is listed in RETRIED")
+    parser.add_argument("--limit", type=int, default=DEFAULT_LIMIT_S, help="the seconds after which a step fails")
     parser.add_argument("targets", nargs="+")
     options = parser.parse_args()
-    steps = run_steps(options.targets, retried=RETRIED if options.retry else (), keep_going=options.keep_going)
+    for number in (signal.SIGTERM, signal.SIGHUP):  # They do not reach the step's process group.
+        signal.signal(number, signal.default_int_handler)
+    run = partial(run_command, limit_s=options.limit)
+    steps = run_steps(options.targets, retried=RETRIED if options.retry else (), keep_going=options.keep_going, run=run)
     print("", *summary(steps, is_on_github=os.environ.get("GITHUB_ACTIONS") == "true"), sep="\n")
     return int(any(step.has_failed for step in steps))
 

@@ -1,5 +1,6 @@
 """The steps of a CI run, and its last lines. The outputs come from trial's own reporter."""
 
+import os
 import sys
 from contextlib import redirect_stdout
 from io import StringIO
@@ -9,7 +10,7 @@ from twisted.trial.reporter import TreeReporter
 from twisted.trial.runner import TestHolder
 from twisted.trial.unittest import SynchronousTestCase
 
-from tools.ci import MAX_RETRIED, Run, run_command, run_steps, summary
+from tools.ci import MAX_RETRIED, TIMED_OUT, Run, run_command, run_steps, summary
 
 
 def trial(passed=0, failed=(), skipped=0, message="1 != 2\n\ndetails"):
@@ -100,3 +101,17 @@ class StepTests(SynchronousTestCase):
             run = run_command([sys.executable, "-c", r"import os; os.write(1, b'a\n'); os.write(2, b'\xff'); exit(3)"])
         self.assertEqual(run, Run(3, "a\n\ufffd"))
         self.assertIn(run.output, shown.getvalue())
+
+    def test_time_limit_ends_a_command_and_its_children(self):
+        """The FIFO reaches its end only when the child, which has opened it, has ended."""
+        os.mkfifo(path := self.mktemp())
+        with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as fifo:
+            with redirect_stdout(StringIO()):
+                run = run_command(["sh", "-c", 'sleep 600 3>"$0" & wait', path], limit_s=0.2)
+            os.set_blocking(fifo.fileno(), True)
+            self.assertEqual((run.status, fifo.read()), (TIMED_OUT, b""))
+
+    def test_step_that_exceeds_its_limit_is_not_repeated(self):
+        """It fails, even if its only failed test is listed."""
+        self.summary_of(["a", "b"], Run(TIMED_OUT, trial(3, ["tests.x"]).output), retried=["tests.x"])
+        self.assertEqual([step.has_failed for step in self.steps], [True])
