@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from twistedkv.raft.confchange import Configuration
 from twistedkv.raft.log import count_within
-from twistedkv.raft.messages import APPEND, Entry, Message, MessageType, ProposalDropped, ReadState, Snapshot
+from twistedkv.raft.messages import Entry, Message, MessageType, ProposalDropped, ReadState, Snapshot
 from twistedkv.raft.state import NO_MEMBER, RaftState, StuckReason
 
 
@@ -44,7 +44,7 @@ class Follower:
 
     def step(self, message: Message) -> None:
         """Process a message of this term. If it is one that only leaders send, its sender is the leader."""
-        if message.type is APPEND:
+        if message.type is MessageType.APPEND:
             self._append(message)
             return
         state = self._state

@@ -6,7 +6,7 @@ On the wire, messages have raftpb's format (``twistedkv/pb/raft.proto``).
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum, IntEnum
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 
 class EntryType(IntEnum):
@@ -80,10 +80,6 @@ class MessageType(IntEnum):
     VOTER_REPORT = 1003  # Like the messages for leases, this one is only ours, and is not for the node.
 
 
-# The types that every message is compared with. On Python 3.11, reading one from its enum costs more than a call.
-APPEND: Final = MessageType.APPEND
-APPEND_RESPONSE: Final = MessageType.APPEND_RESPONSE
-SNAPSHOT: Final = MessageType.SNAPSHOT
 # Requests forwarded to the leader, which are valid in any term (etcd raft.go, send).
 FORWARDED = frozenset({MessageType.PROPOSE, MessageType.READ_INDEX})
 PROPOSALS = frozenset({MessageType.PROPOSE, MessageType.BOUND_PROPOSE})

@@ -22,9 +22,6 @@ class ProgressState(Enum):
     SNAPSHOT = "StateSnapshot"
 
 
-PROBE, REPLICATE, _SNAPSHOT = ProgressState  # On Python 3.11, reading a member from its enum costs more than a call.
-
-
 class Progress:
     """What a leader knows about one member, or about itself.
 
@@ -32,7 +29,7 @@ class Progress:
     """
 
     def __init__(self, next_index: int, max_inflight: int, max_inflight_bytes: int = NO_LIMIT) -> None:
-        self.state = PROBE
+        self.state = ProgressState.PROBE
         self.match = 0
         self.next = next_index  # match < next
         self.sent_commit = 0  # The highest commit index that was sent to the member.
@@ -55,20 +52,20 @@ class Progress:
     def become_probe(self) -> None:
         """Search again for the index where the member's log matches. A snapshot that was delivered counts as known."""
         next_index = self.match + 1
-        if self.state is _SNAPSHOT:
+        if self.state is ProgressState.SNAPSHOT:
             next_index = max(next_index, self.pending_snapshot + 1)
-        self._enter(PROBE)
+        self._enter(ProgressState.PROBE)
         self.next = next_index
         self.sent_commit = min(self.sent_commit, self.next - 1)
 
     def become_replicate(self) -> None:
         """Start sending appends without waiting, because the member's log is known to match up to ``match``."""
-        self._enter(REPLICATE)
+        self._enter(ProgressState.REPLICATE)
         self.next = self.match + 1
 
     def become_snapshot(self, index: int) -> None:
         """Start sending a snapshot at ``index``."""
-        self._enter(_SNAPSHOT)
+        self._enter(ProgressState.SNAPSHOT)
         self.pending_snapshot = index
         self.next = max(index, self.match) + 1  # The member may have entries that the leader has not applied yet.
         self.sent_commit = index
@@ -83,7 +80,7 @@ class Progress:
     @property
     def is_paused(self) -> bool:
         """Whether no entries may be sent to the member now."""
-        return self.is_paused_by_probe or self.is_full or self.state is _SNAPSHOT
+        return self.is_paused_by_probe or self.is_full or self.state is ProgressState.SNAPSHOT
 
     @property
     def is_working(self) -> bool:
@@ -98,14 +95,14 @@ class Progress:
     @property
     def is_throttled(self) -> bool:
         """Whether appends must be empty until the member responds. They still show whether earlier data was lost."""
-        return self.is_window_full if self.state is REPLICATE else self.has_unacknowledged
+        return self.is_window_full if self.state is ProgressState.REPLICATE else self.has_unacknowledged
 
     def sent_entries(self, last: int, size_bytes: int) -> None:
         """Record that an append with entries up to ``last`` was sent.
 
         For an append without entries, ``last`` is ``next - 1``.
         """
-        if self.state is REPLICATE:
+        if self.state is ProgressState.REPLICATE:
             if last >= self.next:
                 self.next = last + 1
                 self.inflight.append((last, size_bytes))
@@ -135,7 +132,7 @@ class Progress:
             # The rejection is stale, or the member has lost its log. In that case the same append would be sent and
             # rejected again and again, without a pause.
             return False
-        if self.state is REPLICATE:
+        if self.state is ProgressState.REPLICATE:
             self.next = self.match + 1
             self.sent_commit = min(self.sent_commit, self.next - 1)
             return True

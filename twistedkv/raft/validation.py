@@ -8,7 +8,7 @@ bug or an attacker. etcd's own library accepts some of these, and ends up with g
 from collections.abc import Sequence
 
 from twistedkv.raft.confchange import Configuration
-from twistedkv.raft.messages import APPEND, APPEND_RESPONSE, FORWARDED, SNAPSHOT, Entry, Message, MessageType, Snapshot
+from twistedkv.raft.messages import FORWARDED, Entry, Message, MessageType, Snapshot
 
 
 def is_valid(message: Message) -> bool:
@@ -20,13 +20,13 @@ def is_valid(message: Message) -> bool:
         return bool(message.entries)
     if term == 0 or message.log_term > term:
         return False  # Every sender has a term, and has no entry of a later term.
-    if kind is APPEND:
+    if kind is MessageType.APPEND:
         return not message.entries or _follow(message.entries, message.index, message.log_term, term)
-    if kind is APPEND_RESPONSE:
+    if kind is MessageType.APPEND_RESPONSE:
         return True
     if kind is MessageType.BOUND_PROPOSE:
         return bool(message.entries)
-    if kind is SNAPSHOT:
+    if kind is MessageType.SNAPSHOT:
         return _fits(message.snapshot, term)
     return kind is not MessageType.READ_INDEX_RESPONSE or len(message.entries) == 1
 

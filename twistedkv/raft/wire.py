@@ -15,7 +15,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from twistedkv.pb import raft_pb2
 from twistedkv.pb.encode import varint, varint_of_id
-from twistedkv.raft.messages import SNAPSHOT, ConfState, Entry, EntryType, Message, MessageType, Snapshot, SnapshotMeta
+from twistedkv.raft.messages import ConfState, Entry, EntryType, Message, MessageType, Snapshot, SnapshotMeta
 
 _TYPES: Final = {int(kind): kind for kind in MessageType}
 _ENTRY_TYPES: Final = {int(kind): kind for kind in EntryType}
@@ -123,7 +123,7 @@ def decode_message(data: bytes) -> Message:
         decoded.index,
         [_entry(entry) for entry in entries] if entries else (),
         decoded.commit,
-        _snapshot(decoded.snapshot) if kind is SNAPSHOT else None,
+        _snapshot(decoded.snapshot) if kind is MessageType.SNAPSHOT else None,
         decoded.reject,
         decoded.rejectHint,
         decoded.context,

@@ -20,7 +20,6 @@ class HTTP1State(IntEnum):
     CLOSED = 8
 
 
-# These aliases save time: in Python 3.11, looking up a member in its class takes 0.1 µs.
 IDLE, RECEIVING, UPLOADING, ANSWERING, STREAMING, UPGRADED, DETACHED, CLOSING, CLOSED = HTTP1State
 
 TRANSITIONS: Final = {

@@ -21,7 +21,7 @@ from enum import StrEnum
 from typing import Final
 
 from twistedkv.protocols.http1.bodies import InvalidDataError
-from twistedkv.raft.messages import APPEND, PROPOSALS, Entry, Message, MessageType
+from twistedkv.raft.messages import PROPOSALS, Entry, Message, MessageType
 from twistedkv.raft.wire import (
     DecodeError,
     EntryEncoder,
@@ -148,7 +148,7 @@ class AppendEncoder:
             ValueError: the message is neither an append nor a proposal.
         """
         entries = message.entries
-        if message.type is not APPEND:
+        if message.type is not MessageType.APPEND:
             if message.type not in PROPOSALS:
                 raise ValueError(f"{message.type.name} on the append stream")
         elif message.index == self._index and message.log_term == self._term == message.term:
@@ -225,7 +225,7 @@ class AppendDecoder:
         message = _read_message(data[position + _COUNT_BYTES : position + needed])
         if message is not None and message.type in PROPOSALS:
             return needed, message
-        if message is None or message.type is not APPEND:
+        if message is None or message.type is not MessageType.APPEND:
             raise InvalidDataError("unexpected message type on the append stream")
         self._term = message.term
         self._index = message.entries[-1].index if message.entries else message.index
@@ -255,7 +255,7 @@ class AppendDecoder:
         term, index = self._term, self._index
         self._index += len(entries)
         self._entries = None
-        message = Message(APPEND, self._local, self._remote, term, term, index, entries or (), commit)
+        message = Message(MessageType.APPEND, self._local, self._remote, term, term, index, entries or (), commit)
         return position + 8 - start, message
 
 

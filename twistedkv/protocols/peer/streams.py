@@ -31,7 +31,7 @@ from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.protocols.peer.msgappv2 import AppendDecoder, Decoder, Encoder, MessageDecoder, StreamKind
 from twistedkv.protocols.sockets.packetloss import PacketCounter
 from twistedkv.protocols.sockets.reasons import TIMED_OUT, connection_reason
-from twistedkv.raft.messages import APPEND, SNAPSHOT, Message, MessageType
+from twistedkv.raft.messages import Message, MessageType
 from twistedkv.scheduling.transitions import Transitions
 
 READ_TIMEOUT_S: Final = 5.0  # etcd rafthttp/peer.go, ConnReadTimeout
@@ -170,7 +170,7 @@ class StreamWriter:
             size = appends = 0
             while waiting and size < WRITE_BYTES:
                 message = waiting.popleft()
-                appends += message.type is APPEND
+                appends += message.type is MessageType.APPEND
                 frames.append(encode(message))
                 size += len(frames[-1])
             self._wrote = True
@@ -307,13 +307,13 @@ class StreamReader:
         appends = 0
         for message in decoder.feed(data):
             kind = message.type
-            if (message.sender != remote and kind not in _ON_BEHALF) or kind is SNAPSHOT:
+            if (message.sender != remote and kind not in _ON_BEHALF) or kind is MessageType.SNAPSHOT:
                 raise InvalidDataError(f"unexpected {kind.name} from {message.sender:x} on the stream of {remote:x}")
             if message.to != own:
                 _log.warn("{remote:x} sent a message that is addressed to {to:x}", remote=remote, to=message.to)
                 self._observer.receive_failed(remote)
                 continue
-            appends += kind is APPEND
+            appends += kind is MessageType.APPEND
             messages.append(message)
         if appends:
             self._observer.appends_received(remote, self._append_bytes, appends)

@@ -12,8 +12,6 @@ from twistedkv.raft.leading.handoff import LeaderHandoff
 from twistedkv.raft.leading.readindex import MAX_READS, ReadIndex, ReadRequest
 from twistedkv.raft.log import payload_bytes
 from twistedkv.raft.messages import (
-    APPEND,
-    APPEND_RESPONSE,
     Entry,
     EntryType,
     Message,
@@ -21,7 +19,7 @@ from twistedkv.raft.messages import (
     ProposalDropped,
     ReadState,
 )
-from twistedkv.raft.progress import PROBE, REPLICATE, Progress, ProgressState
+from twistedkv.raft.progress import Progress, ProgressState
 from twistedkv.raft.quorum import VoteResult, joint_committed, joint_vote
 from twistedkv.raft.state import RaftState
 
@@ -161,7 +159,7 @@ class Leader:
         return (
             log.committed < log.stable
             and progress.has_clients
-            and progress.state is REPLICATE
+            and progress.state is ProgressState.REPLICATE
             and not progress.is_stuck
             and member in state.quorum_partners
             and log.term(log.stable) == state.term
@@ -172,7 +170,7 @@ class Leader:
     def _maybe_defer(self, member: int, progress: Progress) -> bool:
         """Leave a member's next append to :meth:`send_deferred` if no client waits for it. Returns True if deferred."""
         selector = self._write_quorum
-        if progress.has_clients or not selector.is_busy or progress.state is not REPLICATE:
+        if progress.has_clients or not selector.is_busy or progress.state is not ProgressState.REPLICATE:
             return False
         if progress.next <= self._log.last_index and not selector.spares(member):
             return False  # The quorum needs this member.
@@ -214,7 +212,9 @@ class Leader:
         if last >= log.stable and self._may_commit_early(member, progress):
             commit = state.early_commit = log.stable
         log_term = log.term(previous)
-        state.send(Message(APPEND, member, log_term=log_term, index=previous, entries=entries, commit=commit))
+        state.send(
+            Message(MessageType.APPEND, member, log_term=log_term, index=previous, entries=entries, commit=commit)
+        )
         progress.sent_entries(last, payload_bytes(entries) if entries else 0)
         progress.sent_commit = max(progress.sent_commit, commit)
         return True
@@ -269,7 +269,7 @@ class Leader:
     def step(self, message: Message) -> None:
         """Process a message of this term, or a forwarded one. The node has dropped responses of unknown senders."""
         kind = message.type
-        if kind is APPEND_RESPONSE:
+        if kind is MessageType.APPEND_RESPONSE:
             progress = self._state.progress[message.sender]
             progress.recent_active = True
             if message.reject:
@@ -294,12 +294,12 @@ class Leader:
         if index > self._log.last_index:
             return  # This leader never sent that entry.
         state = progress.state
-        is_probe_answered = state is PROBE and progress.match == index
+        is_probe_answered = state is ProgressState.PROBE and progress.match == index
         if not progress.maybe_update(index) and not is_probe_answered:
             return
-        if state is REPLICATE:
+        if state is ProgressState.REPLICATE:
             progress.free_inflight(index)
-        elif state is PROBE or progress.match >= self._log.compacted:
+        elif state is ProgressState.PROBE or progress.match >= self._log.compacted:
             progress.become_replicate()  # The member's log is long enough now, with or without the snapshot.
         if self.maybe_commit():
             self.broadcast_append()
@@ -315,7 +315,7 @@ class Leader:
             # hint with at most that term (Raft §5.3, last paragraph).
             hint, _ = self._log.conflict_hint(hint, message.log_term)
         if progress.maybe_decrease(message.index, hint):
-            if progress.state is REPLICATE:
+            if progress.state is ProgressState.REPLICATE:
                 progress.become_probe()
             self.maybe_send_append(message.sender)
 
@@ -325,7 +325,7 @@ class Leader:
         progress.is_stuck = message.reject_hint != 0
         progress.has_clients = message.index == 0
         progress.is_paused_by_probe = False
-        if progress.match < self._log.last_index or progress.state is PROBE:
+        if progress.match < self._log.last_index or progress.state is ProgressState.PROBE:
             self.maybe_send_append(message.sender)
         elif progress.has_clients and message.sender in self._deferred:
             self._send_missing(message.sender, progress)
@@ -334,7 +334,7 @@ class Leader:
     def report_unreachable(self, member: int) -> None:
         """Report that a message to ``member`` was lost. It gets only one append at a time until it responds."""
         progress = self._state.progress.get(member)
-        if progress is not None and progress.state is REPLICATE:
+        if progress is not None and progress.state is ProgressState.REPLICATE:
             progress.become_probe()
 
     def report_snapshot(self, member: int, *, failed: bool) -> None:

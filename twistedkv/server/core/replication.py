@@ -16,7 +16,7 @@ from twistedkv.errors import KVError, RemovedError
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeV2
 from twistedkv.protocols.peer.interfaces import PeerTransport
 from twistedkv.raft import confchange, learnersnapshot
-from twistedkv.raft.messages import PROPOSALS, SNAPSHOT, Entry, Message, MessageType
+from twistedkv.raft.messages import PROPOSALS, Entry, Message, MessageType
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.forwarded import ForwardedProposals
 from twistedkv.server.core.lifecycle import Lifecycle
@@ -114,7 +114,7 @@ class Replicator:
         """Send Raft messages, including snapshots."""
         others: list[Message] = []
         for message in messages:
-            if message.type is SNAPSHOT:
+            if message.type is MessageType.SNAPSHOT:
                 self._outgoing.send(message)
             else:
                 others.append(message)
