@@ -6,7 +6,7 @@ Source: etcd ``server/etcdserver/api/v3rpc/lease.go`` and ``server/etcdserver/v3
 from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass
 from functools import partial
-from itertools import islice
+from itertools import batched, islice
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred
@@ -221,14 +221,14 @@ class LeaseService:
     def _list(self, caller: Caller) -> Steps[list[bytes]]:
         parts = [self.headers.now()]
         ordered = yield from self.clock.by_end()
-        while leases := list(islice(ordered, self.slicer.size.items)):
+        for leases in batched(ordered, self.slicer.size.items):
             if not self.applier.auth.is_admin(caller):
                 yield from self._check_leases(caller, leases)
             parts.append(pb.LeaseLeasesResponse(leases=[{"ID": lease_id} for lease_id in leases]).SerializeToString())
             yield
         return parts
 
-    def _check_leases(self, caller: Caller, lease_ids: list[int]) -> Steps[None]:
+    def _check_leases(self, caller: Caller, lease_ids: tuple[int, ...]) -> Steps[None]:
         checked = 0
         for lease_id in lease_ids:
             count = len(self.applier.checks.keys_to_check(caller, lease_id, write=False))

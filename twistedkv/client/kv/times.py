@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from datetime import UTC, datetime
+from itertools import batched
 from typing import Final
 
 from twistedkv.client.transport.channel import Channel
@@ -53,10 +54,8 @@ async def ask_times(channel: Channel, request: TimesRequest) -> TimesResponse:
 
 async def times_of(channel: Channel, revisions: Iterable[int]) -> dict[int, datetime]:
     """See :meth:`twistedkv.client.client.Client.times`."""
-    wanted = list(revisions)
     found: dict[int, datetime] = {}
-    for start in range(0, len(wanted), _MAX_REVISIONS):
-        asked = wanted[start : start + _MAX_REVISIONS]
+    for asked in batched(list(revisions), _MAX_REVISIONS):
         response = await ask_times(channel, TimesRequest(revisions=asked))
         pairs = zip(asked, response.seconds, strict=True)
         found |= {revision: datetime.fromtimestamp(second, UTC) for revision, second in pairs if second}

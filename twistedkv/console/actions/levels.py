@@ -1,6 +1,7 @@
 """Reads the key space level by level, without reading what is below a level."""
 
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
+from itertools import batched
 from typing import Any, Final
 
 from twistedkv.client import methods
@@ -80,8 +81,7 @@ async def _readable_parts(channel: Channel, readable: Sequence[tuple[bytes, byte
         if len(parts) == 1:
             found += parts
             continue
-        for first in range(0, len(parts), _MAX_OPERATIONS):
-            asked = parts[first : first + _MAX_OPERATIONS]
+        for asked in batched(parts, _MAX_OPERATIONS):
             requests = [pb.RangeRequest(key=start, range_end=end, count_only=True) for start, end in asked]
             operations = [pb.RequestOp(request_range=request) for request in requests]
             response = await channel.unary(methods.TXN, pb.TxnRequest(success=operations))
@@ -124,8 +124,7 @@ def _range_ends(entry: bytes, prefix_bytes: int) -> Iterator[bytes]:
 async def measure_levels(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
     """Yield the number of keys below each of ``prefixes``, and their size in bytes, estimated if there are many."""
     samples = [_Sample(prefix) for prefix in bytes_list_of(parameters, "prefixes")]
-    for first in range(0, len(samples), _MEASURED_AT_ONCE):
-        measured = samples[first : first + _MEASURED_AT_ONCE]
+    for measured in batched(samples, _MEASURED_AT_ONCE):
         while reading := [sample for sample in measured if sample.limit > 0]:
             operations = [pb.RequestOp(request_range=sample.next_request()) for sample in reading]
             response = await session.channel.unary(methods.TXN, pb.TxnRequest(success=operations))
@@ -174,10 +173,10 @@ async def key_entries(channel: Channel, pairs: Sequence[KeyValue]) -> dict[bytes
     """
     leases = {pair.key: pair.lease for pair in pairs}
     if not any(leases.values()):
-        for first in range(0, len(pairs), _MAX_OPERATIONS):
+        for some in batched(pairs, _MAX_OPERATIONS):
             operations = [
                 pb.RequestOp(request_range=pb.RangeRequest(key=pair.key, keys_only=True, sort_target=_BY_VALUE))
-                for pair in pairs[first : first + _MAX_OPERATIONS]
+                for pair in some
             ]
             response = await channel.unary(methods.TXN, pb.TxnRequest(success=operations))
             leases |= {pair.key: pair.lease for result in response.responses for pair in result.response_range.kvs}

@@ -8,7 +8,7 @@ branch, and could raise the NOSPACE alarm (etcd ``storage/quota.go``, costTxn).
 
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from contextlib import aclosing
-from itertools import pairwise
+from itertools import batched, pairwise
 from typing import Final
 
 from twistedkv.client import methods
@@ -63,8 +63,7 @@ class PermissionProbe:
 
     async def read(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found]:
         """Read these keys at a revision. An empty key does not exist."""
-        for start in range(0, len(keys), _RANGE_KEYS):
-            batch = keys[start : start + _RANGE_KEYS]
+        for batch in batched(keys, _RANGE_KEYS):
             read = self._by_range if await self._is_dense(batch, revision) else self._by_names
             async with aclosing(read(batch, revision)) as pairs:
                 async for pair in pairs:
@@ -149,8 +148,7 @@ class PermissionProbe:
                 yield pair if pair is not None and pair.key == key else None
 
     async def _by_names(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found]:
-        for start in range(0, len(keys), MAX_TXN_OPS):
-            batch = keys[start : start + MAX_TXN_OPS]
+        for batch in batched(keys, MAX_TXN_OPS):
             found = await self._readable([key for key in batch if key], revision)
             for key in batch:
                 yield found.get(key)

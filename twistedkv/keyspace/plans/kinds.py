@@ -7,7 +7,7 @@ from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import partial
 from heapq import merge
-from itertools import islice
+from itertools import batched, islice
 from typing import Final
 
 from twistedkv.client.kv.rangereader import RangeReader
@@ -180,9 +180,7 @@ async def plan_import(
     if scope is not None:
         await _plan_other_keys(planner, scope, records, numbers)
     numbers = await _without_forbidden_flags(planner, records, numbers)
-    remaining = iter(numbers)
-    for _ in range(0, len(numbers), _IMPORT_KEYS):
-        batch_numbers = list(islice(remaining, _IMPORT_KEYS))
+    for batch_numbers in batched(numbers, _IMPORT_KEYS):
         async with aclosing(_current(planner, [records.key(number) for number in batch_numbers])) as current:
             for number in batch_numbers:
                 now, wanted = await anext(current), records.take(number)
@@ -317,9 +315,9 @@ class _Records:
             return numbers
         last: dict[bytes, int] = {}
         runs = []  # Each run is sorted, and no two runs have a key in common.
-        for start in range(0, len(numbers), _IMPORT_KEYS):
+        for some in batched(numbers, _IMPORT_KEYS):
             new = []
-            for number in numbers[start : start + _IMPORT_KEYS]:
+            for number in some:
                 key = self.key(number)
                 if key not in last:
                     new.append(key)

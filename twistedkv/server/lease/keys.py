@@ -1,7 +1,7 @@
 """Reads the keys of a lease, which may be millions."""
 
 from collections.abc import Iterator
-from itertools import islice
+from itertools import batched
 from typing import Final
 
 from twisted.internet.defer import Deferred
@@ -45,7 +45,7 @@ class LeaseKeys:
 
 def _copy(keys: Iterator[bytes], limit: int) -> Steps[list[bytes]]:
     found: list[bytes] = []
-    while some := list(islice(keys, limit)):
+    for some in batched(keys, limit):
         found += some
         yield
     return found

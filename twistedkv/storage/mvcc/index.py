@@ -12,7 +12,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from copy import copy
-from itertools import chain, compress, count, islice
+from itertools import batched, chain, compress, count
 from typing import Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
@@ -314,7 +314,7 @@ class KeyIndex:
         """Where these live keys are: their positions, by the number of each chunk that has any."""
         positions: defaultdict[int, array[int]] = defaultdict(lambda: array("q"))
         first, last = len(self.chunks), 0  # The chunks of the lowest and the highest key.
-        for some in _batched(keys, per_slice):
+        for some in batched(keys, per_slice):
             first, last = min(first, self.find(min(some))[0]), max(last, self.find(max(some))[0])
             yield
         if sum(self._sizes[first : last + 1]) <= _TESTS_PER_FIND * len(keys):
@@ -324,7 +324,7 @@ class KeyIndex:
                     positions[number] = found
                 yield
         else:
-            for some in _batched(keys, per_slice):
+            for some in batched(keys, per_slice):
                 for number, at, _ in map(self.find, some):
                     positions[number].append(at)
                 yield
@@ -395,11 +395,6 @@ class KeyIndex:
                     self.resident_bytes -= freed
                     left -= 1
             self._next_eviction += 1
-
-
-def _batched(keys: Iterable[bytes], size: int) -> Iterator[list[bytes]]:
-    unread = iter(keys)
-    return iter(lambda: list(islice(unread, size)), [])
 
 
 def _resident_bytes(chunk: IndexChunk) -> int:

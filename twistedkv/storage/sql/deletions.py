@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import chain, groupby, islice
+from itertools import batched, chain, groupby
 from typing import Final
 
 from sqlalchemy import Connection, and_, bindparam, delete, func, select
@@ -72,10 +72,10 @@ def clear_prefixes(
     return records.others
 
 
-def _groups(parts: Iterable[Insertion[RevisionRow]]) -> Iterator[list[tuple[int, bytes]]]:
+def _groups(parts: Iterable[Insertion[RevisionRow]]) -> Iterator[Sequence[tuple[int, bytes]]]:
     """The revision and key of each tombstone, in groups for one statement each."""
     tombstones = chain.from_iterable(enumerate(part.deleted_keys, part.revision) for part in parts)
-    return iter(lambda: list(islice(tombstones, TOMBSTONES_PER_STATEMENT)), [])
+    return batched(tombstones, TOMBSTONES_PER_STATEMENT)
 
 
 def _parameters(tombstones: Sequence[tuple[int, bytes]]) -> tuple[object, ...]:

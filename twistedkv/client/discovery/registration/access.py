@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
+from itertools import batched
 from typing import Final
 
 from twisted.internet.defer import Deferred
@@ -84,9 +85,8 @@ class RegistrationPermissions:
 
     async def probe(self, by_service: Mapping[str, Sequence[RegistrationSpec]]) -> set[str]:
         """Probe the permissions for these services, log the changes, and return the services whose access changed."""
-        services, found = list(by_service), dict[str, ServiceAccess]()
-        for start in range(0, len(services), _MAX_ASKED):
-            asked = services[start : start + _MAX_ASKED]
+        found: dict[str, ServiceAccess] = {}
+        for asked in batched(list(by_service), _MAX_ASKED):
             answers = await all_of([Deferred.fromCoroutine(self._ask(name, by_service[name])) for name in asked])
             found.update(zip(asked, answers, strict=True))
         changed = {service: access for service, access in found.items() if access is not self.of(service)}
