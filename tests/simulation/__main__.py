@@ -76,7 +76,7 @@ def main() -> int:
         print(outcome.details or outcome.summary)
         return int(outcome.has_failed)
     passed = failed = 0
-    # With Python 3.14's default, forkserver, the workers cannot import a function from a package's __main__.
+    # With the default, forkserver, the workers cannot import a function from a package's __main__.
     with get_context("fork").Pool(arguments.jobs, maxtasksperchild=50) as pool:
         for outcome in pool.imap(partial(try_seed, without=arguments.without), range(arguments.first, arguments.end)):
             print(outcome.summary, flush=True)

@@ -254,7 +254,7 @@ class LocalCluster:
     def _watch(self) -> None:
         """Report members that end, until a signal stops the cluster."""
         while True:
-            select.select([], [], [], INTERVAL_S)  # This polls, because Python on macOS has os.waitid only since 3.13.
+            select.select([], [], [], INTERVAL_S)
             for member in self.members:
                 if self._has_ended(member):
                     how = _exit_reason(self._processes.pop(member.name).returncode)

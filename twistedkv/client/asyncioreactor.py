@@ -52,8 +52,7 @@ from twistedkv.scheduling.reactor import Reactor
 
 _NEEDS_SELECTOR: Final = (
     "Client cannot run on ProactorEventLoop, the default event loop on Windows. Start the program with "
-    "asyncio.run(main(), loop_factory=asyncio.SelectorEventLoop). On Python 3.11, call "
-    "asyncio.set_event_loop_policy(asyncio.WindowsSelectorEventLoopPolicy()) before asyncio.run(main()). "
+    "asyncio.run(main(), loop_factory=asyncio.SelectorEventLoop). "
     "For uvicorn, pass --loop=asyncio:SelectorEventLoop. BlockingClient works with any loop."
 )
 

@@ -141,12 +141,7 @@ def coroutine_function[**P, T](method: Callable[P, AwaitableDeferred[T]]) -> Cal
             reply.call, reply.is_early = name, is_early
         return reply
 
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(call)
-    else:  # Python 3.11 asks for this flag. It does not change the call, because an opcode creates the coroutine.
-        function: Any = call
-        function.__code__ = function.__code__.replace(co_flags=function.__code__.co_flags | inspect.CO_COROUTINE)
-    return call
+    return inspect.markcoroutinefunction(call)
 
 
 def returns_deferred[**P, T](method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, AwaitableDeferred[T]]:

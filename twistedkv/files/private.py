@@ -90,7 +90,7 @@ def replace_file(path: Path, content: bytes, mode: int = 0o600, permissions: Fil
         file.write(content)
         if permissions is not None:
             permissions.give_to(file)
-        elif hasattr(os, "fchmod"):
+        else:
             os.fchmod(file.fileno(), mode)
 
 

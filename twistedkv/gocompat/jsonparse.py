@@ -43,7 +43,7 @@ def next_value(text: str, start: int = 0) -> tuple[Any, int] | None:
     try:
         with suppress(RecursionError):
             value, end = _DECODER.raw_decode(text, start)
-            # From Python 3.14 on, only the size of the stack limits the decoder, so it can exceed MAX_DEPTH.
+            # Only the size of the stack limits the decoder, so it can exceed MAX_DEPTH.
             if text.count("[", start, end) + text.count("{", start, end) <= MAX_DEPTH or _depth(value) <= MAX_DEPTH:
                 return value, end
         return at_once(_decode_deep(text, start, MAX_DEPTH))

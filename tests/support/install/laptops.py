@@ -16,7 +16,7 @@ from pathlib import Path
 
 _LINUX_ONLY = {
     "os": "fdatasync pidfd_open sched_[gs]et.* posix_fa.* POSIX_FADV.* .*xattr memfd_create eventfd.* timerfd.* pipe2 "
-    "waitid splice copy_file_range getrandom O_(TMPFILE|DIRECT|NOATIME|PATH)",
+    "splice copy_file_range getrandom O_(TMPFILE|DIRECT|NOATIME|PATH)",
     "select": "epoll EPOLL.*",
     "signal": "SIGRT.* SIGPWR SIGPOLL SIGSTKFLT pidfd_send_signal sigwaitinfo sigtimedwait",
     "socket": "TCP_(KEEPIDLE|USER_TIMEOUT|INFO|QUICKACK|CORK) SO_(PEER|PASS)CRED SCM_CREDENTIALS "
@@ -24,7 +24,7 @@ _LINUX_ONLY = {
     "time": "CLOCK_BOOTTIME",
 }
 _UNIX_ONLY = {
-    "os": "fork register_at_fork f?chown fchmod gete?[ug]id killpg setsid [gs]etpg.* p(read|write)v? [gs]et_blocking "
+    "os": "fork register_at_fork f?chown gete?[ug]id killpg setsid [gs]etpg.* p(read|write)v? [gs]et_blocking "
     "sysconf uname nice ctermid ttyname statvfs environb sched_.* O_(CLOEXEC|DIRECTORY|NOFOLLOW|NONBLOCK|NOCTTY)",
     "select": "poll POLL.* PIPE_BUF",
     "signal": "SIG(?!(INT|TERM|ABRT|FPE|ILL|SEGV)$)[A-Z0-9]+ pthread_.* siginterrupt pause alarm setitimer",
@@ -79,7 +79,7 @@ def _imitate_windows() -> None:
         add_reader(loop, descriptor, *arguments)
 
     asyncio.SelectorEventLoop.add_reader = add_socket
-    asyncio.new_event_loop().close()  # Python 3.14 chooses the kind of loop by sys.platform at the first call.
+    asyncio.new_event_loop().close()  # Python chooses the kind of loop by sys.platform at the first call.
     asyncio.ProactorEventLoop = import_module("asyncio.proactor_events").BaseProactorEventLoop
     pair, unix = socket.socketpair, socket.AF_UNIX
     socket.socketpair = lambda: pair(unix)

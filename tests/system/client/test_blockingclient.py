@@ -21,7 +21,7 @@ _PROGRAM = """
 import os, signal, sys, warnings
 from twistedkv.client import BlockingClient
 
-warnings.filterwarnings("ignore", ".*multi-threaded, use of fork")  # since Python 3.12, about any thread
+warnings.filterwarnings("ignore", ".*multi-threaded, use of fork")  # about any thread
 url, ca_file, cert_file, key_file = sys.argv[1:]
 kv = BlockingClient(url, ca_file=ca_file, cert_file=cert_file, key_file=key_file)
 """

@@ -48,7 +48,7 @@ class NextValueTests(SynchronousTestCase):
         self.assertRaises(JSONError, next_value, "[" * (MAX_DEPTH + 1) + "]" * (MAX_DEPTH + 1))
 
     def test_depth_is_limited_without_a_recursion_error(self) -> None:
-        """The limit also holds if Python's decoder can go deeper, as in Python 3.14. It does not limit the width."""
+        """The limit also holds although Python's decoder can go deeper. It does not limit the width."""
         self.addCleanup(sys.setrecursionlimit, sys.getrecursionlimit())
         sys.setrecursionlimit(2 * MAX_DEPTH)
         deepest = '[{"a":' * (MAX_DEPTH // 2) + "1" + "}]" * (MAX_DEPTH // 2)

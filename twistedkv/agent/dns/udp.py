@@ -21,7 +21,6 @@ from twistedkv.scheduling.reactor import Reactor
 
 MAX_QUERIES: Final = 256  # At most this many queries are read in one reactor turn.
 
-_IP_PKTINFO: Final = 8  # This is the value on Linux. The socket module has the constant only from Python 3.12.
 _IPV4_INFO: Final = Struct("=I4s4s")  # The interface, the local address, and the destination in the header.
 _IPV6_INFO: Final = Struct("=16sI")  # The local address and the interface.
 
@@ -44,7 +43,7 @@ class UDPResponder(Port):
             if created.family == socket.AF_INET6:  # This also covers IPv4 clients, which have mapped addresses.
                 created.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
             else:
-                created.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
+                created.setsockopt(socket.IPPROTO_IP, socket.IP_PKTINFO, 1)
         return created
 
     def doRead(self) -> None:

@@ -46,8 +46,6 @@ class _Reaper:
         self._is_stopped = False
 
     def reap(self) -> None:
-        if sys.platform != "linux":  # This tells mypy that os.waitid exists below.
-            return
         self._cancel_retry()
         with suppress(ChildProcessError):  # There are no children.
             while not self._is_stopped:

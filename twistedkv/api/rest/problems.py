@@ -13,8 +13,6 @@ from twistedkv.protocols.http import CompleteResponse, HeaderFields
 RETRY_AFTER_S: Final = 1  # An election takes about this long, and no rate limit makes a user wait longer.
 
 _MAX_QUOTED: Final = 100  # A message quotes at most this many characters of a client's text.
-# Before 3.13, Python has older titles for these statuses.
-_TITLES: Final = {413: "Content Too Large", 422: "Unprocessable Content"}
 _CHALLENGE: Final = b'Basic realm="twistedkv", charset="UTF-8", Bearer realm="twistedkv"'
 
 
@@ -68,7 +66,7 @@ class ProblemError(Exception):
     def json(self) -> bytes:
         """The problem details, on one line. They are ASCII, because some clients guess the encoding of this type."""
         status = self.kind.status
-        title = _TITLES.get(status) or HTTPStatus(status).phrase
+        title = HTTPStatus(status).phrase
         details = {"type": "about:blank", "title": title, "status": status, "code": self.kind.code}
         return json.dumps({**details, "detail": self.detail}, separators=(",", ":")).encode()
 

@@ -1,7 +1,7 @@
 """Lets the main thread record which of its functions is running when a turn of the reactor is getting long.
 
 No thread may look at the stack of another one. The other thread can continue during any allocation, and then frees the
-frames that are being read; on Python 3.11 that ends the process with SIGSEGV. So the work is divided:
+frames that are being read, which can end the process with SIGSEGV. So the work is divided:
 
 1. The main thread sets a timer of the kernel when a turn begins, and clears it before it waits for events.
 2. A helper thread sleeps until that timer expires, so it is never woken in an idle member.
@@ -29,7 +29,7 @@ _NS_PER_S: Final = 1_000_000_000
 class KernelTimer:
     """A timer that one thread can set and clear without waking the thread that waits for it; see timerfd_create(2).
 
-    The module ``os`` has these calls only since Python 3.13.
+    It does not use ``os.timerfd_settime``, which releases the GIL: each turn would wait for the database's thread.
 
     Raises:
         OSError: this system or this Python has no such timers.
@@ -39,8 +39,7 @@ class KernelTimer:
         try:
             import ctypes  # noqa: TID251 - for two system calls, which get no Python object
 
-            # Calls through PyDLL keep the GIL, so the caller does not have to wait for it again.
-            library = ctypes.PyDLL(None)
+            library = ctypes.PyDLL(None)  # Calls through PyDLL keep the GIL.
             create, self._set_time = library.timerfd_create, library.timerfd_settime
         except (ImportError, AttributeError) as error:
             raise OSError(f"timerfd_create is not available: {error}") from error

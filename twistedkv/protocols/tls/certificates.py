@@ -9,7 +9,6 @@ imports it when it is called.
 
 import re
 import ssl
-import sys
 import warnings
 from collections.abc import Callable, Container, Iterable, Sequence
 from ipaddress import IPv4Address, IPv6Address
@@ -159,12 +158,7 @@ def peer_chain(connection: ssl.SSLObject | ssl.SSLSocket) -> list[x509.Certifica
     """
     from cryptography import x509
 
-    if sys.version_info >= (3, 13):
-        chain = connection.get_unverified_chain()
-    else:  # Before Python 3.13, the same method is private.
-        sent = connection._sslobj.get_unverified_chain() or ()  # type: ignore[union-attr]
-        chain = [ssl.PEM_cert_to_DER_cert(certificate.public_bytes()) for certificate in sent]
-    return [x509.load_der_x509_certificate(der) for der in chain]
+    return [x509.load_der_x509_certificate(der) for der in connection.get_unverified_chain()]
 
 
 def read_crl(name: str) -> frozenset[int]:

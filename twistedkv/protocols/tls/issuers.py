@@ -5,7 +5,6 @@ Clients import this module, too, so ``cryptography``, which is slow to import, i
 
 import json
 import ssl
-import sys
 from base64 import b64decode
 from codecs import BOM_UTF8
 from collections.abc import Iterable, Sequence
@@ -80,7 +79,7 @@ class IssuerCheck:
             return
         accepted, digest = self._accepted, sha256(certificate).digest()
         if not connection.session_reused:
-            workload = self._check_path(_verified_path(connection))
+            workload = self._check_path(connection.get_verified_chain())
         elif digest in accepted and not (accepted[digest] and _has_expired(certificate)):
             workload = accepted[digest]
         else:
@@ -146,15 +145,6 @@ def _has_expired(der: bytes) -> bool:
     from cryptography import x509
 
     return x509.load_der_x509_certificate(der).not_valid_after_utc < datetime.now(UTC)
-
-
-def _verified_path(connection: ssl.SSLObject | ssl.SSLSocket) -> list[bytes]:
-    if sys.version_info >= (3, 13):
-        path = connection.get_verified_chain()
-    else:  # Before Python 3.13, the same method is private.
-        verified = connection._sslobj.get_verified_chain()  # type: ignore[union-attr]
-        path = [ssl.PEM_cert_to_DER_cert(certificate.public_bytes()) for certificate in verified]
-    return path
 
 
 def workload_authorities(name: str, others: Iterable[str]) -> list[x509.Certificate]:

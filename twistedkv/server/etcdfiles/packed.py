@@ -39,7 +39,7 @@ _SIGNATURES: Final = (  # format, offset, bytes
     ("gpg", 0, b"-----BEGIN PGP "),
     ("openssl", 0, b"Salted__"),
 )
-# Python can be built without some of these, and has the last one from 3.14 on.
+# Python can be built without some of these.
 _MODULES: Final = {"gzip": "gzip", "bzip2": "bz2", "xz": "lzma", "lzma": "lzma", "zstd": "compression.zstd"}
 _HEAD_BYTES: Final = 512
 _PART_BYTES: Final = 1 << 20

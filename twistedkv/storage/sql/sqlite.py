@@ -439,8 +439,8 @@ class SQLite(SeekingDialect):
         """Prevent the checkpoint of a closing connection after a failed sync, and in a start that is refused."""
         self.files.before_close(driver)
         if self._sync_failed or not driver.total_changes:
-            # An interrupted connection skips its checkpoint. This replaces SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, which
-            # Python can set only from 3.12.
+            # An interrupted connection skips its checkpoint. SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE would also leave the
+            # empty -wal and -shm files behind.
             driver.interrupt()
 
     def _unlock(self, lock: int) -> None:

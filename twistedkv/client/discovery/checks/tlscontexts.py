@@ -58,8 +58,7 @@ class TLSContextCache:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
-        # Python 3.13 changed the defaults of both flags. Like curl, trust an intermediate CA, and a CA without the
-        # optional extensions.
+        # Like curl, trust an intermediate CA, and a CA without the optional extensions.
         context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
         context.set_alpn_protocols([self._protocol])
         return context

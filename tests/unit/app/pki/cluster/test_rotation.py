@@ -53,7 +53,7 @@ class RotationCase(ReconcilerCase):
 
     def connects(self, client: TLSConfig, server: ServerContext) -> bool:
         context = ClientContext(client, self.clock)
-        context.current().verify_flags |= ssl.VERIFY_X509_STRICT  # as by default since Python 3.13
+        context.current().verify_flags |= ssl.VERIFY_X509_STRICT  # as by default
         server.refresh()
         try:
             shake_hands(context, server, "localhost")
