@@ -317,7 +317,9 @@ def _is_same(kind: type, name: str) -> bool:
 def _function(definitions: list[_Function], owner: str, module: str) -> Iterator[str]:
     """The blocks about a function or method. If it has overloads, they replace its signature."""
     *overloads, function = definitions
-    returns = {each: ast.unparse(each.returns) if each.returns else "None" for each in overloads or [function]}
+    returns = {
+        each: ast.unparse(each.returns).strip("'") if each.returns else "None" for each in overloads or [function]
+    }
     signatures = []
     for each, result in returns.items():
         keyword = "async def" if isinstance(each, ast.AsyncFunctionDef) else "def"

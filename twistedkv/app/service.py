@@ -169,7 +169,7 @@ class MemberService(OrderedMultiService):
         """The URLs that this member advertises to other members."""
         return [str(url) for url in self.config.initial_advertise_peer_urls]
 
-    def client(self, user: str = ROOT) -> Client:
+    def client(self, user: str = ROOT) -> "Client":  # noqa: UP037 - inspect.signature() evaluates it
         """A client of this member, without a port and without certificates.
 
         It can be created at any time. While the member starts, calls wait for it.

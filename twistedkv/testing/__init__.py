@@ -54,14 +54,14 @@ class Server:
             files = ("ca.crt", "client.crt", "client.key")
             self.ca_file, self.cert_file, self.key_file = (str(directory / "pki" / name) for name in files)
 
-    def client(self, **options: Any) -> BlockingClient:
+    def client(self, **options: Any) -> "BlockingClient":  # noqa: UP037 - inspect.signature() evaluates it
         """Return a new client, which is closed after the test or the block. ``options`` are its arguments."""
         from twistedkv.client import BlockingClient  # _call says why this import is deferred.
 
         self._clients.append(BlockingClient(self.url, **self._files() | options))
         return self._clients[-1]
 
-    def async_client(self, **options: Any) -> Client:
+    def async_client(self, **options: Any) -> "Client":  # noqa: UP037
         """Return a new client for asyncio or Twisted. Use it in an ``async with`` block."""
         from twistedkv.client import Client  # _call says why this import is deferred.
 

@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tools.reference.python import INTERNAL, page
 from twistedkv import client, embed, testing
+from twistedkv.app.service import MemberService
+from twistedkv.storage.sql.log.dialect import LogDialect
 
 _page = cache(page)  # raises an error if something that it shows has no docstring
 
@@ -71,3 +73,10 @@ class PythonReferenceTests(SynchronousTestCase):
     def test_markup(self) -> None:
         """No reStructuredText is left."""
         self.assertEqual(re.findall(r":[a-z]+:`.*|(?<!`)``(?!`).*", _page()), [])
+
+    def test_signatures_can_be_inspected(self) -> None:
+        """``inspect.signature`` evaluates annotations, so none may need an import below ``TYPE_CHECKING``."""
+        public = [*_public().values(), MemberService, LogDialect]
+        members = [member for kind in filter(inspect.isclass, public) for _, member in inspect.getmembers(kind)]
+        functions = [getattr(each, "fget", each) for each in public + members]
+        self.assertGreater(len(list(map(inspect.signature, filter(inspect.isfunction, functions)))), 300)
