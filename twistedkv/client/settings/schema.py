@@ -13,7 +13,6 @@ from typing import (
     Any,
     Final,
     Protocol,
-    Union,
     cast,
     get_args,
     get_origin,
@@ -89,7 +88,7 @@ class _ReaderBuilder:
         origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
         if annotation in (Any, object):
             return SettingNode.untyped
-        if origin in (Union, UnionType):
+        if origin is UnionType:
             options = [(option, self.reader(option, where)) for option in arguments if option is not NoneType]
             read = options[0][1] if len(options) == 1 else self._typed_union(options)
             return lambda node: None if NoneType in arguments and node.is_null else read(node)
@@ -146,7 +145,7 @@ class _ReaderBuilder:
 
     def _name(self, annotation: Any, where: str) -> Reader:
         """Return the reader for a mapping's names. It converts numbers, so that ``1`` and ``01`` are seen as equal."""
-        options = get_args(annotation) if get_origin(annotation) in (Union, UnionType) else [annotation]
+        options = get_args(annotation) if get_origin(annotation) is UnionType else [annotation]
         if annotation in (int, float, bool):
             strict = _ReaderBuilder().reader(annotation, where)
         else:  # A name is always a string in JSON, so its JSON type must not choose among the types of a union.
@@ -377,7 +376,7 @@ def _has_parts(annotation: Any) -> bool:
     """Whether keys below a field's key can belong to the field."""
     annotation = _unwrapped(annotation)
     origin = get_origin(annotation) or annotation
-    if origin in (Union, UnionType):
+    if origin is UnionType:
         return any(map(_has_parts, get_args(annotation)))
     is_collection = isinstance(origin, type) and issubclass(origin, abc.Collection)
     return origin in (Any, object) or _is_record(origin) or (is_collection and not issubclass(origin, str | bytes))
