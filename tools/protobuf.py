@@ -38,8 +38,8 @@ def generate() -> dict[Path, str]:
                 if _POOL_IMPORT not in text:
                     raise RuntimeError(f"{path.name}: protoc's import of descriptor_pool has changed")
                 text = text.replace(_POOL_IMPORT, _OUR_IMPORT)
-            else:  # None means "not set", but this protoc forgets it for booleans
-                text = _UNCHECKED + text.replace(": bool = ...", ": _Optional[bool] = ...")
+            else:
+                text = _UNCHECKED + text
             made[PACKAGE / path.name] = text
     return made
 
