@@ -1,17 +1,15 @@
 """Other people's client libraries get the same results from twistedkv as from etcd.
 
-Each scenario is a program in ``tests/support/clients/guests``, and its output is compared. The package for Node is
-installed with npm once, and kept beside the programs of etcd.
+Each scenario is a program in ``tests/support/clients/guests``, and its output is compared.
 """
 
 import os
 import subprocess
 import sys
 from collections.abc import Sequence
-from pathlib import Path
 
 from tests import ROOT
-from tests.support.install.cache import build_once, cached
+from tests.support.clients.node import node_modules
 from tests.support.programs import require
 from tests.support.servers.cases.case import ServerCase
 from tests.support.servers.launchers.processes import (
@@ -25,19 +23,25 @@ from tests.support.servers.launchers.processes import (
 _GUESTS = ROOT / "tests/support/clients/guests"
 # In the requests library, these variables override the CA that the caller specifies.
 _CA_OVERRIDES = ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE")
-_NODE_PACKAGE = "etcd3@1.1.2"
 
 
 class GuestTests(ServerCase):
     """One test for each library."""
 
-    def compare(self, servers: Sequence[ServerProcess], command: Sequence[str], steps: int, **environment: str) -> None:
+    def compare(
+        self,
+        servers: Sequence[ServerProcess],
+        command: Sequence[str],
+        steps: int,
+        host: str = "127.0.0.1",
+        **environment: str,
+    ) -> None:
         """Run a program against each server, and check that both runs succeed with the same output and this number of
         steps."""
         said = []
         clean = {name: text for name, text in os.environ.items() if name not in _CA_OVERRIDES}
         for server in servers:
-            arguments = ["127.0.0.1", str(server.port)]
+            arguments = [host, str(server.port)]
             if server.tls:
                 files = (server.tls.ca, server.tls.client_cert, server.tls.client_key)
                 arguments += [str(each) for each in files]
@@ -86,16 +90,10 @@ class GuestTests(ServerCase):
 
     def test_etcd3_of_node(self) -> None:
         """Node's etcd3 does the same, over grpc-js."""
-        modules = cached(_NODE_PACKAGE) / "node_modules"
-        build_once(modules.parent, _install_for_node)
         self.compare(
             self.start(EtcdProcess, TwistedkvProcess),
             [require("node", package="nodejs"), str(_GUESTS / "etcd3_guest.js")],
             12,
-            NODE_PATH=str(modules),
+            host="localhost",  # grpc-js sends the host as the TLS server name, and Node.js refuses an IP address there.
+            NODE_PATH=str(node_modules()),
         )
-
-
-def _install_for_node(directory: Path) -> None:
-    command = [require("npm", package="npm"), "install", "--prefix", directory, "--no-audit", "--no-fund", "--silent"]
-    subprocess.run([*command, _NODE_PACKAGE], stdin=subprocess.DEVNULL, timeout=HANG_S, check=True)
