@@ -1,7 +1,6 @@
 """Builds the applications outside the checkout, once for each version of their sources.
 
-``python -m tests.applications.programs`` builds all of them. It needs Maven, Java 17 or later, Go 1.21 or later,
-and micromamba.
+``python -m tests.applications.programs`` builds all of them. It needs Maven, Java 25, Go 1.27 and micromamba.
 """
 
 import os
@@ -20,13 +19,13 @@ from tests.support.manual.examplefiles import example
 from tests.support.programs import require
 
 # For each release of Spring Cloud Consul, the releases of Spring Boot and Spring Cloud.
-_SPRING: Final = {"4.3": ("3.5.16", "2025.0.0"), "5.1": ("4.2.0", "2026.0.0")}
-_TEMPLATE_RELEASE: Final = "v0.39.1"
+_SPRING: Final = {"4.3": ("3.5.16", "2025.0.0"), "5.1": ("4.2.1", "2026.0.1")}
+_TEMPLATE_RELEASE: Final = "v0.41.1"
 _OPENTOFU_RELEASE: Final = "1.11.5"
 _PATRONI_RELEASE: Final = "4.1.6"
 _MAVEN_GOALS: Final = (
-    "org.apache.maven.plugins:maven-compiler-plugin:3.14.1:compile",
-    "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies",
+    "org.apache.maven.plugins:maven-compiler-plugin:3.16.0:compile",
+    "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies",
 )
 
 

@@ -22,7 +22,7 @@ def call(port: int, path: str, sent: object = None, method: str = "POST") -> str
 
 class SpringTests(AgentCase):
     def start_application(self, release: str, name: str, port: int, agent: int, *more: str) -> subprocess.Popen[bytes]:
-        java = [require("java", package="default-jdk-headless"), "-Xmx128m", "-XX:TieredStopAtLevel=1"]
+        java = [require("java", package="openjdk-25-jdk-headless"), "-Xmx128m", "-XX:TieredStopAtLevel=1"]
         settings = [
             f"--spring.application.name={name}",
             f"--server.address={HOST}",
