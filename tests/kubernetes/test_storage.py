@@ -3,7 +3,8 @@
 They are the tests of the Go package ``k8s.io/apiserver/pkg/storage/etcd3``, in the version of ``storage/go.mod``. They
 start etcd through its package ``embed``. ``storage/embed`` replaces that package, and requests a new cluster from here.
 
-``TestCompact`` allows 100 ms for a transaction and a compaction, so it can fail on a busy machine.
+``TestCompact`` allows 100 ms for a transaction and a compaction, so it can fail on a busy machine. So can the two
+tests ``TestListContinuation*`` if they take more than a second, because they then also count a read of the compactor.
 """
 
 import json
@@ -20,7 +21,16 @@ from tests.support.servers.launchers.cluster import ClusterOfProcesses
 from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 
 # These numbers depend on the version of k8s.io/apiserver.
-EXPECTED = {"tests": 70, "subtests": 439}
+EXPECTED = {"tests": 78, "subtests": 839}
+# Kubernetes' table of cases has no expected result for these, so it skips them with any server.
+SKIPPED = {
+    f"TestWatch/WatchResync/compact=0/{options},_sendInitialEvents=true,_RV=beforeResync"
+    for options in (
+        "allowWatchBookmarks=true",
+        "allowWatchBookmarks=false",
+        "indexed_field_selector,_allowWatchBookmarks=true",
+    )
+}
 
 
 class KubernetesStorageTests(ServerCase):
@@ -32,7 +42,7 @@ class KubernetesStorageTests(ServerCase):
         self.clusters: dict[str, ClusterOfProcesses] = {}  # by the endpoint that the Go test uses
 
     def test_all_pass(self) -> None:
-        """Every test passes, and none is missing or skipped."""
+        """Every test passes, and none is missing or skipped because of the server."""
         names = subprocess.check_output([self.program, "-test.list=^Test"], text=True, timeout=HANG_S).split()
         results = {name: self.run_go_test(name) for name in names}
         failed = {name: result.stdout for name, result in results.items() if result.returncode}
@@ -40,7 +50,7 @@ class KubernetesStorageTests(ServerCase):
             self.fail("\n".join([*failed.values(), f"These tests failed: {', '.join(failed)}"]))
 
         output = "".join(result.stdout for result in results.values())
-        self.assertEqual(re.findall(r"--- SKIP: (\S+)", output), [], "These tests were skipped.")
+        self.assertEqual(set(re.findall(r"--- SKIP: (\S+)", output)), SKIPPED, "Other tests were skipped.")
         passed = Counter("subtests" if "/" in name else "tests" for name in re.findall(r"--- PASS: (\S+)", output))
         self.assertEqual(dict(passed), EXPECTED, "The number of passed tests differs from the expected number.")
 

@@ -23,6 +23,7 @@ type Config struct {
 	ListenPeerUrls, AdvertisePeerUrls     []url.URL
 	ListenClientUrls, AdvertiseClientUrls []url.URL
 	UnsafeNoFsync                         bool
+	QuotaBackendBytes                     int64 // Only benchmarks set it.
 	ZapLoggerBuilder                      any
 }
 
