@@ -143,7 +143,7 @@ test-kubernetes: .venv/.dev etcd helm ## Run Kubernetes' tests of its storage, a
 	$(PY) -m tests.kubernetes.programs
 	$(TRIAL) tests.kubernetes
 
-test-applications: .venv/.dev consul ## Run Spring Boot, Go, OpenTofu, Patroni and others against Consul's API. Needs Maven, Java 17, Go and PostgreSQL.
+test-applications: .venv/.dev consul ## Run Spring Boot, Go, OpenTofu, Patroni and others against Consul's API. Needs Maven, Java 25, Go and PostgreSQL.
 	$(PY) -m tests.applications.programs
 	$(TRIAL) -j 2 tests.applications
 
