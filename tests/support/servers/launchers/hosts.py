@@ -1,14 +1,13 @@
 """Empty machines with twistedkv in /opt/twistedkv, on which a test can act as root.
 
-Each has its own network, processes, host name, /etc and /var/lib. They are connected only to each other, and share
-/mnt/backups. The kernel removes a machine with its first process, which ends when the test's process does.
+Each has its own network, processes, host name, /etc, /opt and /var/lib. They are connected only to each other, and
+share /mnt/backups. The kernel removes a machine with its first process, which ends when the test's process does.
 """
 
 import shlex
 import subprocess
 import sys
 import sysconfig
-import venv
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +17,8 @@ from tests import ROOT
 from tests.support.programs import require
 
 TKV: Final = "/opt/twistedkv/bin/tkv"
+# The machines have this process's Python here, because its own path may be in /opt or in a home directory.
+PYTHON: Final = f"/run/python/bin/python{sysconfig.get_python_version()}"
 TIMEOUT_S: Final = 180
 
 _PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -25,22 +26,24 @@ _ENTRY_POINTS: Final = {"tkv": "twistedkv.cli.main", "twistedkv": "twistedkv.app
 _STAND_INS: Final = {
     "sudo": f'#!/bin/sh\nexec env -i PATH={_PATH} HOME=/root "$@"\n',
     "journalctl": '#!/bin/sh\n[ "$1" = --sync ] || cat /run/journal\n',
-    "systemctl": f"#!/opt/twistedkv/bin/python -I\n{Path(__file__).with_name('systemctl.py').read_text()}",
+    "systemctl": f"#!{PYTHON} -I\n{Path(__file__).with_name('systemctl.py').read_text()}",
 }
 # Runs in the machine's directory. The home directory is hidden last, because it may contain the checkout.
 _BOOT: Final = """
 mkdir -p disk/etc disk/lib disk/bin disk/root work
 chmod 755 disk/*
+cp -a ../opt opt
 mount -t overlay overlay -o lowerdir=/etc,upperdir=disk/etc,workdir=work /etc
 mount -t tmpfs -o mode=755 run /run
-mkdir -p /run/systemd/system /run/source /run/packages
+mkdir -p /run/systemd/system /run/python /run/source /run/packages
+mount --bind {python} /run/python
 mount --bind {source} /run/source
 mount --bind {packages} /run/packages
 mount --bind ../mnt /mnt
 mount --bind ../sbin /usr/local/sbin
 mount --bind disk/bin /usr/local/bin
 mount --bind disk/lib /var/lib
-mount --bind ../opt /opt
+mount --bind opt /opt
 mount --bind disk/root /root
 hostname {name}
 ip link set lo up
@@ -59,9 +62,10 @@ class Host:
     def __init__(self, name: str, address: str, directory: Path) -> None:
         self.name, self.address, self.disk = name, address, directory / "disk"
         directory.mkdir()
-        paths = {"source": shlex.quote(str(ROOT)), "packages": shlex.quote(sysconfig.get_path("purelib"))}
+        paths = {"python": sys.base_prefix, "source": str(ROOT), "packages": sysconfig.get_path("purelib")}
+        boot = _BOOT.format(name=name, **{word: shlex.quote(path) for word, path in paths.items()})
         namespaces = ("--net", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc")
-        self._holder = _hold([*namespaces, "sh", "-ec", _BOOT.format(name=name, **paths)], directory)
+        self._holder = _hold([*namespaces, "sh", "-ec", boot], directory)
         self.pid = int(Path(f"/proc/{self._holder.pid}/task/{self._holder.pid}/children").read_text())
 
     def start(self, command: str) -> subprocess.Popen[str]:
@@ -108,8 +112,8 @@ class HostsCase(SynchronousTestCase):
         require("systemd-sysusers", package="systemd")
         if subprocess.run(["unshare", "--net", "--mount", "true"], capture_output=True, check=False).returncode:
             raise SkipTest("only root can create namespaces")
-        if not Path(sys.executable).resolve().is_relative_to("/usr"):
-            raise SkipTest("the machines need a Python that is installed in /usr")
+        if sysconfig.get_config_var("Py_ENABLE_SHARED") and sys.base_prefix != "/usr":
+            raise SkipTest("the machines would not find this Python's shared library")
         self.directory = Path(self.mktemp()).absolute()
         self.backups = self.directory / "mnt" / "backups"
         self.backups.mkdir(parents=True)
@@ -140,8 +144,11 @@ class HostsCase(SynchronousTestCase):
     def _install(self) -> None:
         """Create a virtual environment that uses this one's packages, and the stand-ins."""
         environment = self.directory / "opt" / "twistedkv"
-        venv.create(environment, symlinks=True)
-        (packages,) = environment.glob("lib/*/site-packages")
+        packages = Path(sysconfig.get_path("purelib", "venv", {"base": str(environment)}))
+        packages.mkdir(parents=True)
+        (environment / "bin").mkdir()
+        (environment / "bin" / "python").symlink_to(PYTHON)
+        (environment / "pyvenv.cfg").write_text(f"home = {Path(PYTHON).parent}\ninclude-system-site-packages = false\n")
         (packages / "checkout.pth").write_text("/run/source\n/run/source/tap\n/run/packages\n")
         programs = {self.directory / "sbin" / name: text for name, text in _STAND_INS.items()}
         for name, module in _ENTRY_POINTS.items():

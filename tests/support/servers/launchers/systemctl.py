@@ -3,6 +3,7 @@
 It reads a unit and its drop-ins, and runs the command with the unit's user, variables and state directory.
 """
 
+import ctypes
 import os
 import pwd
 import select
@@ -19,6 +20,7 @@ UNIT = Path("/etc/systemd/system/twistedkv.service")
 ENABLED = Path("/etc/systemd/system/twistedkv.enabled")
 PID = Path("/run/twistedkv.pid")
 JOURNAL = Path("/run/journal")
+SYS_PIDFD_OPEN = 434
 
 
 def settings(name):
@@ -32,10 +34,17 @@ def settings(name):
     return values
 
 
+def open_process(pid):
+    """The same as ``os.pidfd_open``, which conda-forge's Python lacks."""
+    if (descriptor := ctypes.CDLL(None, use_errno=True).syscall(SYS_PIDFD_OPEN, pid, 0)) < 0:
+        raise OSError(ctypes.get_errno(), "pidfd_open")
+    return descriptor
+
+
 def running():
     """A descriptor of the service's process, or None."""
     with suppress(FileNotFoundError, ProcessLookupError):
-        process = os.pidfd_open(int(PID.read_text()))
+        process = open_process(int(PID.read_text()))
         if not select.select([process], [], [], 0)[0]:
             return process
     return None
@@ -79,13 +88,13 @@ def start():
             start_new_session=True,
         )
         PID.write_text(str(service.pid))
-        ready, _, _ = select.select([messages, os.pidfd_open(service.pid)], [], [])
+        ready, _, _ = select.select([messages, open_process(service.pid)], [], [])
         return 0 if messages in ready and messages.recv(100).startswith(b"READY=1") else 1
 
 
 def stop():
     if (process := running()) is not None:
-        signal.pidfd_send_signal(process, signal.SIGTERM)
+        os.kill(int(PID.read_text()), signal.SIGTERM)
         select.select([process], [], [])
 
 
