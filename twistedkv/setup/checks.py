@@ -9,6 +9,7 @@ import stat
 import subprocess
 import sys
 import sysconfig
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -29,7 +30,8 @@ from twistedkv.storage.encryption.sources import keyring_of
 # The unit's ProtectHome and DynamicUser hide these directories.
 _HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 _INSTALL: Final = (
-    "install twistedkv into /opt/twistedkv, with a Python that all users can run: see `tkv help production`"
+    "create a new environment in /opt/twistedkv, with a Python that all users can run, outside of home directories: "
+    "see `tkv help production python`"
 )
 # Source: systemd.exec(5). HOME is replaced, because the user's home directory is accessible only inside the unit.
 _SYSTEMD_VARIABLES: Final = {
@@ -61,11 +63,9 @@ def check_member(setup: MemberSetup) -> None:
     Raises:
         InstallError, BackendError, KVError: the member would not work.
     """
-    for path in (program("twistedkv"), Path(sys.executable), Path(__file__)):
-        if not path.exists() or _hiding(path):
-            raise InstallError(f"the service could not run {path.resolve()}", _INSTALL)
+    _check_installation(setup)
     if directory := setup.backup_directory:
-        if hidden := _hiding(directory):
+        if hidden := hidden_part(directory):
             raise InstallError(f"the service has no access to {hidden}", "choose another --backup-dir")
         if not directory.is_dir():
             raise InstallError(f"there is no directory {directory} for the backups", "create or mount it")
@@ -90,28 +90,11 @@ def check_as_service(setup: MemberSetup) -> None:
         "storage": "" if setup.has_data or not setup.member_variables.get("TWISTEDKV_STORAGE") else config.storage,
         "password_command": config.storage_password_command,
     }
-    user, group = service_ids()
     try:
-        done = subprocess.run(
-            [sys.executable, "-m", "twistedkv.setup.probe"],
-            input=json.dumps(arguments),
-            capture_output=True,
-            text=True,
-            errors="replace",
-            cwd="/",
-            env=_service_variables(setup),
-            user=user,
-            group=group,
-            extra_groups=os.getgrouplist(USER, group),
-            timeout=_PROBE_TIMEOUT_S,
-            check=False,
-        )
-    except PermissionError:
-        raise InstallError(f"the user {USER} could not run {sys.executable}", _INSTALL) from None
+        reason = _failure_as_service(setup, [sys.executable, "-m", "twistedkv.setup.probe"], json.dumps(arguments))
     except subprocess.TimeoutExpired:
         raise InstallError("the backup location or the database does not respond") from None
-    if done.returncode:
-        reason = done.stderr.strip().rpartition("\n")[2]
+    if reason:
         raise InstallError(reason, _hint_for(reason, setup))
 
 
@@ -127,6 +110,71 @@ def is_unused(directory: Path) -> bool:
     """Whether only root can write to a directory, and has not done so. The service's user may then become its owner."""
     status = directory.stat()
     return status.st_uid == 0 and not status.st_mode & stat.S_IWOTH and set(os.listdir(directory)) <= {"lost+found"}
+
+
+def hidden_part(path: Path) -> Path | None:
+    """The place that an absolute path leads to or through, and that the service does not see; None if there is none.
+
+    Each symbolic link counts: one in a home directory is missing for the service, even if its target is elsewhere.
+    """
+    return next((each for each in _link_targets(path) if any(map(each.is_relative_to, _HIDDEN))), None)
+
+
+def _link_targets(path: Path) -> Iterator[Path]:
+    """The forms of a path as its symbolic links are replaced by their targets, one at a time."""
+    link = next((each for each in (*reversed(path.parents), path) if each.is_symlink()), None)
+    if link and link.exists():  # This is false for a loop of links.
+        rest = path.relative_to(link)
+        yield link.parent.resolve() / link.name / rest
+        yield from _link_targets(link.parent / link.readlink() / rest)
+    else:
+        yield path.resolve()
+
+
+def _check_installation(setup: MemberSetup) -> None:
+    """Check that the unit can start the server. Its sandbox does not exist yet, so look for hidden paths first."""
+    server = program("twistedkv")
+    # An environment with a copy of the interpreter still uses the standard library of the original.
+    for path in (server, Path(sys.executable), Path(sysconfig.get_path("stdlib")), Path(__file__)):
+        if hidden := hidden_part(path):
+            raise InstallError(f"the service needs {hidden}, but cannot see home or temporary directories", _INSTALL)
+    try:
+        reason = _failure_as_service(setup, [str(server), "--version"])
+    except subprocess.TimeoutExpired:
+        reason = "it does not respond"
+    if reason:
+        places = " and ".join(dict.fromkeys(map(os.path.realpath, (sys.prefix, sys.base_prefix))))
+        raise InstallError(
+            f"the user {USER} cannot run {server}: {reason}",
+            f"run `chmod -R a+rX` on {places}, and `chmod a+x` on the directories above; or {_INSTALL}",
+        )
+
+
+def _failure_as_service(setup: MemberSetup, command: list[str], standard_input: str = "") -> str:
+    """Run a command with the service's user and variables, and return why it has failed; empty if it has not."""
+    user, group = service_ids()
+    try:
+        done = subprocess.run(
+            command,
+            input=standard_input,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            cwd="/",
+            env=_service_variables(setup),
+            user=user,
+            group=group,
+            extra_groups=os.getgrouplist(USER, group),
+            timeout=_PROBE_TIMEOUT_S,
+            check=False,
+        )
+    except OSError as error:
+        return error.strerror or str(error)
+    if not done.returncode:
+        return ""
+    # If Python cannot start, it prints a stack after the error.
+    lines = done.stderr.strip().splitlines() or [f"exit status {done.returncode}"]
+    return next((line for line in lines if line.startswith("Fatal Python error")), lines[-1])
 
 
 def _service_variables(setup: MemberSetup) -> dict[str, str]:
@@ -151,11 +199,6 @@ def _hint_for(reason: str, setup: MemberSetup) -> str:
     if setup.backup_directory:
         return f"choose an empty directory, or make the user {USER} (UID {service_ids()[0]}) the owner of this one"
     return f"the service takes AWS's variables from {layout.S3_VARIABLES_FILE}, and does not read ~/.aws"
-
-
-def _hiding(path: Path) -> str:
-    """The directory that contains ``path``, and that the service does not see; empty if there is none."""
-    return next((top for top in _HIDDEN if path.is_relative_to(top) or path.resolve().is_relative_to(top)), "")
 
 
 def _check_reachable(invitation: Invitation) -> None:

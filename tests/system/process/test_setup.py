@@ -1,8 +1,9 @@
 """``tkv setup`` on empty machines. ``tests/system/docs/test_production_page.py`` follows the whole guide."""
 
 import re
+from pathlib import Path
 
-from tests.support.servers.launchers.hosts import TKV, HostsCase
+from tests.support.servers.launchers.hosts import PYTHON, TKV, HostsCase
 
 SETUP = f"sudo {TKV} setup"
 FIRST = f"{SETUP} --backup-dir=/mnt/backups"
@@ -42,6 +43,31 @@ class SetupTests(HostsCase):
             self.assert_refused(self.a, f"{SETUP} {options}", cause)
         self.a.run("echo TWISTEDKV_NAME=a > /etc/default/twistedkv")
         self.assert_refused(self.a, FIRST, "TWISTEDKV_ADDRESS")
+
+    def use_python(self, home, *, command="ln -s"):
+        """Base the environment on the Python in the directory ``home``."""
+        self.a.run(f"rm /opt/twistedkv/bin/python; {command} {home}/{Path(PYTHON).name} /opt/twistedkv/bin/python")
+        self.a.run(f"sed -i 's|^home.*|home = {home}|' /opt/twistedkv/pyvenv.cfg")
+
+    def test_python_in_a_home_directory_is_refused(self):
+        """All users can read this home directory, so only the unit's sandbox would keep the member from starting."""
+        self.a.run("mkdir /root/python; mount --bind /run/python /root/python; ln -s /run/python /root/link")
+        for home in ("/root/python/bin", "/root/link/bin"):
+            self.use_python(home)
+            self.assert_refused(self.a, FIRST, home)
+        self.use_python("/root/python/bin", command="cp")
+        self.assert_refused(self.a, FIRST, "/root/python/lib")
+
+    def test_installation_that_only_root_can_run_is_refused(self):
+        """It is also refused if the member is running, because it would fail at the next restart."""
+        self.a.run("mkdir -p /opt/base/python; mount --bind /run/python /opt/base/python; ln -s base/python /opt/link")
+        self.use_python("/opt/link/bin")
+        self.a.run(FIRST)
+        for path in ("/opt/base", "/opt/twistedkv/bin/twistedkv", "/opt/twistedkv/lib"):
+            self.a.run(f"chmod go= {path}")
+            self.assert_refused(self.a, FIRST, "/opt/base/python")
+            self.a.run(f"chmod a+rX {path}")
+        self.a.run(f"{FIRST}; systemctl restart twistedkv")
 
     def test_lines_that_systemd_ignores_cause_a_warning(self):
         self.a.run("mkdir /etc/twistedkv.d")
