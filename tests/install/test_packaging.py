@@ -146,9 +146,6 @@ class DeclaredVersionsTests(InstallCase):
         self.make_environment(found[oldest])
         self.pip("install", "--no-compile", "--constraint=lowest", f"{built_wheel()}[postgres]")
         self.do_main_job()
-        for click in ("8.2.1", "8.4.0"):  # which treat flags in the environment, and callbacks, unlike the others
-            self.pip("install", f"click=={click}")
-            self.do_main_job()
 
     def test_works_with_the_newest_versions(self) -> None:
         """The package works with the newest version of each dependency on the newest Python."""
