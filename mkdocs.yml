@@ -77,7 +77,6 @@ nav:
       - Stability and testing: docs/stability.md
       - Embedding: docs/embedding.md
       - Storage plugins: docs/plugins.md
-      - Releases before 1.0: docs/reference/upgrading.md
       - Changelog: CHANGELOG.md
       - Development:
           - Contributing: CONTRIBUTING.md

@@ -8,11 +8,19 @@ from tests.support.manual.documentation import blocks, section
 from tests.support.manual.productionpage import ProductionCase
 from tests.support.programs import require
 from tests.support.servers.launchers.cluster import until
-from tests.support.servers.launchers.hosts import TIMEOUT_S, TKV
+from tests.support.servers.launchers.hosts import PYTHON, TIMEOUT_S, TKV
 
 SECRET = "a-value-that-must-stay-secret"
 PASSWORD = "a-password-that-must-stay-secret"
 KEY = "/etc/twistedkv.d/encryption.key"
+# The machines have no package index, so a new environment gets a stand-in for pip. That records its arguments, and
+# copies the programs of the previous environment.
+NEW_PYTHON = f'#!/bin/sh -e\n{PYTHON} "$@" --without-pip\ncp /root/pip /opt/twistedkv/bin\n'
+PIP = """#!/bin/sh -e
+echo "$*" > /opt/twistedkv/pip-arguments
+cd /opt/twistedkv.previous
+cp --parents bin/tkv bin/twistedkv lib/*/site-packages/checkout.pth /opt/twistedkv
+"""
 
 
 class ProductionPageTests(ProductionCase):
@@ -77,17 +85,19 @@ class ProductionPageTests(ProductionCase):
         self.assertIn(self.host("d").address, self.host("d").run("sudo tkv member list"))
 
     def upgrade(self):
-        """The machines have no package index, so a stand-in for pip records its arguments."""
-        pip = self.directory / "opt/twistedkv/bin/pip"
-        pip.write_text('#!/bin/sh\necho "$*" > /root/pip-arguments\n')
-        pip.chmod(0o755)
+        """Each member gets a new environment, and one of them then returns to its old one."""
         (install,) = blocks(section("production.md", "Install"))
         extras = re.search(r"pip install '(.+)'", install.script)[1]
         self.follow("Upgrade a cluster", page="upgrading.md", only=slice(1), any="a")
         self.a.run("sudo tkv snapshot status before-upgrade.db")
         for name in "dba":
+            host = self.host(name)
+            host.run("install /dev/stdin /usr/local/bin/python3.14", NEW_PYTHON)
+            host.run("install /dev/stdin /root/pip", PIP)
             self.follow("Upgrade a cluster", page="upgrading.md", only=slice(1, None), each=name)
-            self.assertEqual(self.host(name).run("cat pip-arguments"), f"install --upgrade {extras}\n")
+            self.assertEqual(host.run("cat /opt/twistedkv/pip-arguments"), f"install {extras}\n")
+        self.follow("Roll back", page="upgrading.md", each="d")
+        self.assertEqual(self.host("d").run("ls /opt; find /opt -name pip-arguments"), "twistedkv\n")
         self.assert_healthy("leader changes")
 
     def use_etcdctl(self, shop):

@@ -55,8 +55,8 @@ class HelpTests(SynchronousTestCase):
         self.assertIn("Point-in-time recovery", self.output("help", "backup", "recov").splitlines()[-1])
 
     def test_version(self):
-        for version in ("1.0", "1.1", "1.4"):
-            self.assertTrue(self.output("help", "upgrading", version).startswith(f"### From {version}\n"))
+        for version in ("1.4", "1.5"):
+            self.assertEqual(self.output("help", "upgrading", version).split()[:3], ["###", "From", version])
 
     def test_page_with_the_name_of_a_command(self):
         """The command keeps its name, and the page has another one, also in links to it."""
