@@ -1,4 +1,4 @@
-"""No platform needs a compiler for the dependencies. These tests query the package index.
+"""Only an Intel Mac needs a compiler for the dependencies. These tests query the package index.
 
 uv resolves the dependencies, because ``pip --platform`` evaluates markers for the machine that it runs on.
 """
@@ -32,18 +32,20 @@ class WheelTests(InstallCase):
         target = (f"--python-platform={platform}", f"--python-version={_PYTHON}", "--cache-dir=cache")
         return self.run_in(*command, *target, *flags, str(_PYPROJECT)).split()
 
-    def test_latest_versions_have_wheels(self):
+    def assert_has_wheels(self, platform, exceptions):
         """pip prefers the source of the latest version to the wheel of an earlier one."""
-        for platform in _PLATFORMS:
-            latest = self.resolve(platform)
-            names = {pin.partition("==")[0] for pin in latest}.difference(_PLATFORMS[platform])
-            self.assertIn("twisted", names)
-            binary = self.resolve(platform, *(f"--only-binary={name}" for name in names))
-            self.assertEqual(binary, latest, platform)
+        latest = self.resolve(platform)
+        names = {pin.partition("==")[0] for pin in latest}.difference(exceptions)
+        self.assertIn("twisted", names)
+        binary = self.resolve(platform, *(f"--only-binary={name}" for name in names))
+        self.assertEqual(binary, latest, platform)
 
-    def test_intel_mac_has_wheels_of_supported_versions(self):
-        """The manual says to use --prefer-binary there."""
-        self.assertTrue(self.resolve("x86_64-apple-darwin", "--only-binary=:all:"))
+    def test_latest_versions_have_wheels(self):
+        for platform, exceptions in _PLATFORMS.items():
+            self.assert_has_wheels(platform, exceptions)
+
+    def test_intel_mac_compiles_only_what_the_manual_names(self):
+        self.assert_has_wheels("x86_64-apple-darwin", ("bcrypt", "cryptography"))
 
     def test_packages_without_a_wheel_need_no_compiler(self):
         pip = ("env", "CC=no-such-compiler", sys.executable, "-m", "pip", "--python", self.python)
