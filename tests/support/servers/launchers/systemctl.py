@@ -3,7 +3,7 @@
 It reads a unit and its drop-ins, and runs the command with the unit's user, variables and state directory.
 """
 
-import ctypes
+import ctypes  # noqa: TID251 - the only call passes integers, and this process is not a member
 import os
 import pwd
 import select
