@@ -80,7 +80,7 @@ def build(extensions: list[Extension], directory: Path) -> dict[Path, str]:
         command.run()
     except (BaseError, CCompilerError, OSError) as error:
         raise BuildError(
-            f"{error}\nThe C compiler has failed. It needs Python's headers; on Debian, install gcc and python3-dev."
+            f"{error}\nThe C compiler has failed. Install gcc and Python's headers, such as python3.14-dev."
         ) from None
     libraries = {each: each.relative_to(command.build_lib).as_posix() for each in map(Path, command.get_outputs())}
     _check_imports(libraries)

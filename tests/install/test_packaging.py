@@ -79,7 +79,7 @@ class CompiledTests(InstallCase):
 
     def test_without_a_compiler(self) -> None:
         """The switch then fails and says what to install. Without the switch, no compiler is needed."""
-        with self.assertRaisesRegex(self.failureException, "gcc and python3-dev"):
+        with self.assertRaisesRegex(self.failureException, "python3.14-dev"):
             self.install("HATCH_BUILD_HOOKS_ENABLE=1", "CC=no-such-compiler")
         self.assertNotIn("compiled", self.install("CC=no-such-compiler"))
 

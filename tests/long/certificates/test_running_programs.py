@@ -30,7 +30,7 @@ _STRICT_PYTHON = """
 import ssl, sys, urllib.request
 home = sys.argv[1]
 context = ssl.create_default_context(cafile=home + "/ca.crt")
-context.verify_flags |= ssl.VERIFY_X509_STRICT  # the default since Python 3.13
+context.verify_flags |= ssl.VERIFY_X509_STRICT
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context))
 for port in sys.stdin:
     context.load_cert_chain(home + "/client.crt", home + "/client.key")
