@@ -22,7 +22,7 @@ from twistedkv.keyspace.parsing import RecordError, Warn
 from twistedkv.keyspace.syntax import ParsedItem, members, read_items
 from twistedkv.pb.kv_pb2 import KeyValue
 
-__all__ = ["ExportFormat", "Format", "RecordError", "json_format", "read_records", "yaml_format"]
+__all__ = ["ExportFormat", "RecordError", "json_format", "read_records", "yaml_format"]
 
 _KEY_FIELDS: Final = {"key", "key_base64"}
 _VALUE_FIELDS: Final = {"value", "value_base64"}
@@ -44,9 +44,6 @@ class ExportFormat:
     between: str
     end: str
     write: Callable[[KeyValue], str]
-
-
-Format = ExportFormat  # This is the former name of the class.
 
 
 def json_format() -> ExportFormat:

@@ -86,16 +86,8 @@ class Capabilities(NamedTuple):
     @classmethod
     def of(cls, backend: Backend) -> Capabilities:
         """The capabilities that ``backend`` declares, and the defaults for the others."""
-        found = {name: attribute_of(backend, name) for name in cls._fields}
+        found = {name: getattr(backend, name, None) for name in cls._fields}
         return cls(**{name: value for name, value in found.items() if value is not None})
-
-
-def attribute_of(backend: object, name: str) -> Any:
-    """An optional method or attribute of a backend; None if it is missing."""
-    found = getattr(backend, name, None)
-    if found is None and name == "wal_location":
-        return getattr(backend, "log_location", None)  # This was its name in release 0.1.1.
-    return found
 
 
 def declared_in(*classes: type) -> dict[str, Exposes]:

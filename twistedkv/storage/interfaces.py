@@ -11,9 +11,6 @@ class IStoragePlugin(Interface):
     A package declares a plugin as an entry point in the group ``twistedkv.storage``. The entry point's name is the
     scheme. Its backend should pass :class:`twistedkv.storage.contract.BackendContract`. ``docs/plugins.md`` has an
     example. A plugin may also have methods of :class:`twistedkv.storage.urls.URLRules`.
-
-    Plugins for release 0.1.0 could also be in a module of any ``twistedkv/plugins`` directory on the Python path,
-    if they provided :class:`twisted.plugin.IPlugin`, too. They are still found if no entry point has their scheme.
     """
 
     schemes = Attribute("The supported URL schemes: a tuple of str in lower case.")

@@ -26,9 +26,7 @@ COMMITS: Final = {
     "1.0.0": "4d4a38c1",
     "1.1.0": "ae6109bc",
     "1.2.0": "367bc753",
-    "1.3.0": "677a3083",
-    "1.4.0": "28bf5c30",
-    "1.5.0": "94aa8e1d",
+    "1.5.0": "3233a5e5",
 }
 _EXTRAS: Final = ("mysql", "postgres")  # pip only warns of one that a release lacks.
 _INSTALL_TIMEOUT_S: Final = 900

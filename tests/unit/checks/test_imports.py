@@ -1,9 +1,8 @@
-"""The modules that a member imports at its start, and the names that other programs import."""
+"""The modules that a member imports at its start."""
 
 import os
 import subprocess
 import sys
-from importlib import import_module
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -26,25 +25,6 @@ _LATER = {
     "wsproto": "for WebSockets",
 }
 
-# What the documentation and the samples of earlier releases import, and where it is today.
-_FORMER = {
-    "configload": ("config.load", "load_config"),
-    "interfaces": ("storage.interfaces", "IStoragePlugin"),
-    "service": ("app.service", "MemberService", "use_monotonic_time"),
-    "tap": ("app.tap", "Options", "makeService"),
-}
-
-# The exports that have moved or were renamed since release 0.15.
-_FORMER_EXPORTS = {
-    "cli.programs": "KILL_AFTER_S STOP_SIGNALS Program SignalInbox find_program reaping_orphans run_program run_until "
-    "signal_group_option",
-    "cli.services.templates": "Find Functions Read Template",
-    "keyspace.records": "Format",
-    "storage.wal.files": "Recovered",
-    "client.concurrency.checks": "Check Health in_thread",
-    "client.concurrency.registration": "Checks Offer Registration Registrations",
-}
-
 
 class ImportTests(SynchronousTestCase):
     def test_start_imports_no_more_than_it_needs(self) -> None:
@@ -60,15 +40,3 @@ class ImportTests(SynchronousTestCase):
         imported = set(done.stdout.split())
         self.assertIn("twistedkv.server.member", imported)
         self.assertEqual({name: why for name, why in _LATER.items() if name in imported}, {})
-
-    def test_former_paths(self) -> None:
-        """Import paths of earlier releases lead to the same objects as the current ones."""
-        for former, (today, *names) in _FORMER.items():
-            old, new = (import_module(f"twistedkv.{name}") for name in (former, today))
-            for name in names:
-                self.assertIs(getattr(old, name), getattr(new, name))
-
-    def test_former_packages(self) -> None:
-        """A package that has moved still has all its exports under its former name."""
-        for former, names in _FORMER_EXPORTS.items():
-            self.assertLessEqual(set(names.split()), set(vars(import_module(f"twistedkv.{former}"))))

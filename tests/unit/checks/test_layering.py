@@ -71,12 +71,6 @@ def graph(package):
     }
 
 
-def is_former_name(module):
-    """Whether a module only keeps an import path of an earlier release working."""
-    path = (ROOT / module.replace(".", "/")).with_suffix(".py")
-    return path.exists() and path.read_text().startswith('"""The former name of')
-
-
 def reached(package, layers):
     """The modules in ``layers``, and all modules of the package that they import, directly or not."""
     found = [name for name in graph(package) if within(name, *layers)]
@@ -103,7 +97,7 @@ class ProductTests(SynchronousTestCase):
             for other in others
             for package in ORDER
             if name.startswith(f"{package}.") and other.startswith(f"{package}.")
-            if rank(other, package) > rank(name, package) and not is_former_name(name)
+            if rank(other, package) > rank(name, package)
         ]
         self.assertEqual(up, [])
 

@@ -6,12 +6,10 @@ from twistedkv.plugins.postgresql import postgresql
 from twistedkv.storage.backend import Backend, Batch
 from twistedkv.storage.capabilities import OPTIONAL, Capabilities, declared_in
 from twistedkv.storage.contract import EVERYTHING, put
-from twistedkv.storage.durablelog import DurableLog, LogLocation, Recovered
 from twistedkv.storage.encryption.database import RewritableBackend
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.optional import overrides
 from twistedkv.storage.paging import SizedBackend, scan_page
-from twistedkv.storage.wal.base import DurableWAL
 
 
 class CapabilitiesTests(SynchronousTestCase):
@@ -55,21 +53,3 @@ class CapabilitiesTests(SynchronousTestCase):
         self.assertEqual(scan_page(backend, 0, EVERYTHING, 10, 1), ([put(2, b"a")], True))
         self.assertFalse(overrides(backend, SizedBackend.surviving_page))
         self.assertTrue(overrides(backend, SizedBackend.columns_at))
-
-    def test_former_name(self) -> None:
-        """Plugins for release 0.1.1 declare ``log_location``, with classes from ``storage.durablelog``."""
-
-        class Log(DurableLog):
-            release = _abandon = _write = None
-
-        class Location(LogLocation):
-            exists = create = None
-
-            def open(self):
-                return Log(), Recovered()
-
-        class Plugin(MemoryBackend):
-            log_location = Location()
-
-        wal, _ = Capabilities.of(Plugin()).wal_location.open()
-        self.assertIsInstance(wal, DurableWAL)

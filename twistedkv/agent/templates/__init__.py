@@ -4,7 +4,7 @@
 whitespace rules in ``lines``. ``output`` checks and replaces the file, and runs the reload command.
 """
 
-from twistedkv.agent.templates.functions import Find, Read, TemplateFunctions
+from twistedkv.agent.templates.functions import TemplateFunctions
 from twistedkv.agent.templates.template import Template
 
-__all__ = ["Find", "Read", "Template", "TemplateFunctions"]
+__all__ = ["Template", "TemplateFunctions"]

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final
 
 from twisted.logger import Logger
-from twisted.plugin import getPlugins
 
 from twistedkv import plugins
 from twistedkv.app.data.directory import DATABASE_NAME
@@ -62,16 +61,14 @@ def open_backend(url: str, password_command: str = "") -> Backend:
 
 
 def _find_plugin(scheme: str) -> IStoragePlugin | None:
-    """Find the storage plugin for a scheme. The first of these sources that has it counts.
+    """Find the storage plugin for a scheme, among our own or else among the entry points of other packages.
 
-    1. Our own plugins, as a fixed list, because searching the metadata of all packages takes long.
-    2. The entry points of other packages.
-    3. ``twistedkv/plugins`` directories on the Python path, for plugins that were written for release 0.1.0.
+    Our own are a fixed list, because searching the metadata of all packages takes long.
     """
     built_in = [entry for entry in _BUILT_IN if entry.name == scheme]
     for entry in built_in or entry_points(group=_GROUP, name=scheme):
         return _load(entry)
-    return next((plugin for plugin in getPlugins(IStoragePlugin, plugins) if scheme in plugin.schemes), None)
+    return None
 
 
 def _load(entry: EntryPoint) -> IStoragePlugin:
@@ -110,7 +107,7 @@ def _unknown_scheme(scheme: str) -> BackendError:
 
 def _examples() -> str:
     """A URL for each plugin, or just its scheme if its package would have to be imported."""
-    known = {plugin.example for plugin in (*map(_load, _BUILT_IN), *getPlugins(IStoragePlugin, plugins))}
+    known = {plugin.example for plugin in map(_load, _BUILT_IN)}
     return ", ".join([*sorted(known), *(f"{entry.name}:…" for entry in entry_points(group=_GROUP))])
 
 

@@ -11,7 +11,6 @@ from twisted.internet.defer import Deferred
 from twistedkv.raft.messages import Message
 
 FieldPairs = Sequence[tuple[str, str]]
-HeaderFields = FieldPairs  # The former name.
 
 
 class PeerVersion(NamedTuple):

@@ -290,8 +290,7 @@ class MemberDatabase:
             self.abandon()
             return
         self.abandon()
-        # Other backends are not closed here, because older plugins may fail if they are closed twice.
-        if self.is_remote:
+        if self.is_remote:  # It must be unlocked before the WAL is closed. The process closes other backends.
             await self.worker.run(self.backend.close)
 
     def abandon(self) -> None:

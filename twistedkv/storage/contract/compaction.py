@@ -15,7 +15,6 @@ from twistedkv.storage.backend import (
     main_of,
     pack,
 )
-from twistedkv.storage.capabilities import attribute_of
 from twistedkv.storage.contract.case import EVERYTHING, BackendCase, put, survivors, tombstone
 
 _SURVIVING = (
@@ -150,7 +149,7 @@ class CompactionContract(BackendCase):
 
     def test_replaced_rows_are_deleted(self) -> None:
         """``compact_replaced`` deletes what a revision has replaced, keeps that revision, and may be repeated."""
-        compact_replaced = attribute_of(self.backend, "compact_replaced")
+        compact_replaced = getattr(self.backend, "compact_replaced", None)
         if compact_replaced is None:
             raise SkipTest("this backend has no compact_replaced()")
         dice = Random(2)

@@ -27,7 +27,7 @@ from twistedkv.storage.backend import (
     last_of,
     main_of,
 )
-from twistedkv.storage.capabilities import OPTIONAL, attribute_of
+from twistedkv.storage.capabilities import OPTIONAL
 from twistedkv.storage.columns import NODE
 from twistedkv.storage.copying import batches_of
 from twistedkv.storage.encryption.authority import reseal_authority
@@ -151,7 +151,7 @@ class EncryptedBackend:
         # Only declared names are passed on, so a new fast path of a backend cannot return ciphertext.
         # They are real attributes, because isinstance() with a protocol does not call __getattr__.
         for name, exposes in OPTIONAL.items():
-            found = attribute_of(inner, name)
+            found = getattr(inner, name, None)
             if found is not None:
                 setattr(self, name, self._wrapped(found, exposes))
 

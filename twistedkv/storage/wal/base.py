@@ -135,7 +135,7 @@ class DurableWAL(ABC):
     is_remote = False  # Whether a server has the WAL, so that another process could take it over while this one runs.
     scale = 1.0  # The factor for the limits of its size, which is less on a small volume.
 
-    def __init__(self, keyring: Keyring | None = None) -> None:  # Plugins for release 0.1.1 pass no keyring.
+    def __init__(self, keyring: Keyring | None) -> None:
         self._keyring = keyring
         self._metadata = b""
         self._key_ids: set[str] = set()  # See WALContents. The key IDs of retired segments are left out.

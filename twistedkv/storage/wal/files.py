@@ -64,14 +64,12 @@ __all__ = [
     "WAL",
     "DamagedEndError",
     "DiskFullError",
-    "Recovered",
     "RecoveredLog",
     "WALDamagedError",
     "WALError",
     "WALFailedError",
 ]
 
-Recovered = RecoveredLog  # This is the class's former name.
 
 SEGMENT_BYTES = 64 * 1024 * 1024  # etcd server/storage/wal/wal.go, SegmentSizeBytes
 ZEROS_BYTES = 256 * 1024  # This many zeros are written at a time, for the next records.

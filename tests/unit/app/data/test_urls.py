@@ -8,7 +8,6 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
-from twistedkv import plugins
 from twistedkv.app.data.urls import (
     canonical_storage,
     former_storage,
@@ -29,7 +28,6 @@ from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.sql.backend import SQLBackend
 
 PLUGIN = """
-from twisted.plugin import IPlugin
 from zope.interface import implementer
 
 from twistedkv.storage.interfaces import IStoragePlugin
@@ -40,7 +38,7 @@ class OtherBackend(MemoryBackend):
     pass
 
 
-@implementer(IPlugin, IStoragePlugin)
+@implementer(IStoragePlugin)
 class OtherPlugin:
     schemes = ("other",)
     example = "other://place"
@@ -274,15 +272,6 @@ class ThirdPartyTests(SynchronousTestCase):
         """The error for an unknown scheme also lists the plugins of other packages, without importing them."""
         self.install("other = no_such_module:plugin")
         self.assertRegex(self.complaint("bolt:"), "^unknown storage bolt:…; supported are memory:, .*, other:…$")
-
-    def test_plugin_in_a_directory(self) -> None:
-        """A plugin for the first release can be a module in a directory ``twistedkv/plugins``."""
-        directory = self.site / "twistedkv" / "plugins"
-        directory.mkdir(parents=True)
-        (directory / "other_storage.py").write_text(PLUGIN)
-        self.patch(plugins, "__path__", [*plugins.__path__, str(directory)])
-        self.assertEqual(type(open_backend("other://place")).__name__, "OtherBackend")
-        self.assertIn("other://place", self.complaint("bolt:"))
 
     def test_plugin_that_cannot_be_imported(self) -> None:
         """The error names the package, the reason, and the command that may help."""

@@ -10,8 +10,8 @@ from tests.support.storage.etcdfiles import buckets, saved
 from twistedkv.app.data import offline, storagecopy
 from twistedkv.cli.main import main
 from twistedkv.storage.backend import Backend, Batch, Bucket
-from twistedkv.storage.durablelog import LogLocation
 from twistedkv.storage.memory import MemoryBackend
+from twistedkv.storage.wal.base import WALLocation
 
 
 class CopyTests(StorageCase):
@@ -73,7 +73,7 @@ class ImportTests(StorageCase):
         """With a key, nothing is written to the log of a plugin that would store it in plain text."""
         created = []
 
-        class Location(LogLocation):
+        class Location(WALLocation):
             open = None
 
             def exists(self):

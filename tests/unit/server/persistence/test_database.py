@@ -107,8 +107,7 @@ class StopTests(SynchronousTestCase):
     def test_a_remote_database_is_closed(self) -> None:
         """A remote database is closed after the last write, so that it is no longer locked when the log is closed.
 
-        Other databases are closed once, by the process, because plugins for the first release need not allow a second
-        call.
+        Other databases are closed once, by the process.
         """
         remote = _Closed()
         remote.is_remote = True  # type: ignore[attr-defined]

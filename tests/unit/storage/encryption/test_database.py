@@ -19,7 +19,7 @@ from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import FEATURE_LEVEL
 from twistedkv.state.cluster.levels import OWN_LEVEL
 from twistedkv.storage.backend import Batch, Bucket, DamagedError, RevisionTime, pack
-from twistedkv.storage.capabilities import OPTIONAL, Capabilities, attribute_of
+from twistedkv.storage.capabilities import OPTIONAL, Capabilities
 from twistedkv.storage.columns import NODE
 from twistedkv.storage.contract import EVERYTHING, BackendContract, put
 from twistedkv.storage.copying import hash_database
@@ -139,8 +139,8 @@ class EncryptedTests(SynchronousTestCase):
     def test_optional_methods(self) -> None:
         """The wrapper has the optional methods of its backend, except those that would pass on ciphertext."""
         backend = self.open(OLD)
-        offered = [name for name in OPTIONAL if attribute_of(backend.inner, name) is not None]
-        hidden = [name for name in offered if attribute_of(backend, name) is None]
+        offered = [name for name in OPTIONAL if getattr(backend.inner, name, None) is not None]
+        hidden = [name for name in offered if getattr(backend, name, None) is None]
         self.assertEqual(hidden, ["scan_columns", "takes_lazy_batches"])
 
     def test_optional_methods_return_what_was_written(self) -> None:
@@ -155,7 +155,7 @@ class EncryptedTests(SynchronousTestCase):
         arguments |= {"key": b"a", "range_end": b"z", "revisions": [pack(2), pack(9)], "seconds": [99]}
         arguments |= {"wanted": [(b"key2", pack(8)), (b"key2", pack(9)), (b"none", pack(9))], "max_value_bytes": 1000}
         for name in OPTIONAL.keys() - Capabilities._fields:
-            if attribute_of(backend, name) is not None:
+            if getattr(backend, name, None) is not None:
                 taken = [arguments[each] for each in signature(getattr(plain, name)).parameters]
                 self.assertEqual(getattr(backend, name)(*taken), getattr(plain, name)(*taken), name)
 
