@@ -5,7 +5,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.servers.launchers.postgresql import Server, connect, new_schema
-from twistedkv.storage.postgresql.locks import LOCKS, WAL_LOCK, keys_of
+from twistedkv.storage.postgresql.locks import LOCKS, WAL_LOCK, key_of
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 
 
@@ -27,7 +27,7 @@ class ScratchDatabase:
     def end_wal_session(self) -> None:
         with connect(self.url) as connection:
             end = f"SELECT pg_terminate_backend(pid, 5000) FROM ({LOCKS}) AS lock WHERE key = %s"
-            assert connection.execute(end, keys_of(WAL_LOCK, connection.execute)[:1]).fetchall() == [(True,)]
+            assert connection.execute(end, [key_of(WAL_LOCK, connection.execute)]).fetchall() == [(True,)]
 
 
 class LogServer(Server):

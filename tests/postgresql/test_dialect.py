@@ -18,7 +18,7 @@ from twistedkv.storage.contract import EVERYTHING, FROM_KEY, BackendContract, pu
 from twistedkv.storage.postgresql import binarycopy
 from twistedkv.storage.postgresql import dialect as postgresql
 from twistedkv.storage.postgresql.dialect import MIN_ROWS_TO_COPY, PostgreSQL
-from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
+from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, key_of
 from twistedkv.storage.sql import backend as sql
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.dialect import IN_USE
@@ -117,7 +117,7 @@ class PostgreSQLTests(WithBackend, OnPostgreSQL, SynchronousTestCase):
         self.patch(postgresql, "RECONNECT_WAIT_S", 0.01)
         with connect(self.url) as connection:
             connection.execute(END_SESSION)
-            connection.execute("SELECT pg_advisory_lock(%s)", keys_of(ADVISORY_LOCK, connection.execute))
+            connection.execute("SELECT pg_advisory_lock(%s)", [key_of(ADVISORY_LOCK, connection.execute)])
             self.assertRaises(BackendError, self.backend.write, Batch([put(1, b"a")]))
             error = self.assertRaises(BackendError, self.backend.write, Batch([put(1, b"a")]))
         self.assertIn("another session still has the lock of this member", str(error))

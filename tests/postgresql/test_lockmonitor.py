@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.servers.launchers.postgresql import WAIT_S, connect, new_schema
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, WAL_LOCK, keys_of
+from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, WAL_LOCK, key_of
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.sql.log.dialect import MemberLock
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
@@ -35,9 +35,8 @@ class LockMonitorTests(SynchronousTestCase):
     def test_locks(self) -> None:
         """Each lock is seen from when a session has it until the session has ended. Other locks are not."""
         self.lock(ADVISORY_LOCK + (1 << 32))  # in another schema
-        self.lock(ADVISORY_LOCK)  # of an earlier release, which has no tables here
         with connect(self.url) as session:
-            (state,), (wal,) = (keys_of(lock, session.execute) for lock in (ADVISORY_LOCK, WAL_LOCK))
+            state, wal = (key_of(lock, session.execute) for lock in (ADVISORY_LOCK, WAL_LOCK))
         self.lock(1)
         self.assertEqual(self.monitor.held(), set())
         data = self.lock(state)

@@ -1,20 +1,16 @@
-"""Members in schemas of one database. Sessions of the test do what earlier releases did."""
+"""Members in schemas of one database."""
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
-import psycopg
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.postgresql.logcase import ScratchDatabase
 from tests.support.servers.launchers.postgresql import connect
 from twistedkv.storage.backend import BackendError, DatabaseInUseError
-from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, WAL_LOCK
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.log import session
-from twistedkv.storage.sql.log.dialect import MemberLock
-from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 from twistedkv.storage.sql.log.table import WALDatabase, WALTable
 from twistedkv.storage.wal.format import RecoveredLog
 
@@ -36,51 +32,17 @@ class SchemaTests(SynchronousTestCase):
         self.addCleanup(wal.close)
         return wal
 
-    def earlier_release(self, scratch: ScratchDatabase) -> psycopg.Connection[tuple[object, ...]]:
-        """A session with both locks of an earlier release."""
-        connection = connect(scratch.url)
-        self.addCleanup(connection.close)
-        self.addCleanup(connection.execute, "SELECT pg_advisory_unlock_all()")
-        connection.execute("SET lock_timeout = '10s'")
-        connection.execute("SELECT pg_advisory_lock(%s), pg_advisory_lock(%s)", (ADVISORY_LOCK, WAL_LOCK))
-        return connection
-
     def test_other_schemas(self) -> None:
-        """Members of this and of an earlier release run side by side, and a takeover ends no session of the others."""
+        """Members run side by side, and a takeover ends no session of the other."""
         other = ScratchDatabase()
         WALDatabase(other.dialect(), keyring=None).create(RecoveredLog(b"meta"))
         self.open_wal(other)
-        state, earlier = self.open_state(other), self.earlier_release(ScratchDatabase())
+        state = self.open_state(other)
         self.scratch.execute("INSERT INTO raft_log_owner VALUES ('killed')")
         self.open_wal(self.scratch)
         self.open_state(self.scratch)
         state.sync()
-        earlier.execute("SELECT")
         self.assertRaises(DatabaseInUseError, self.open_state, self.scratch)
-        self.assertRaises(DatabaseInUseError, self.open_wal, self.scratch)
-
-    def test_tables_of_an_earlier_release(self) -> None:
-        """If an earlier release can use the tables, its locks exclude this one, and a standby sees them."""
-        self.open_state(self.scratch).close()
-        self.scratch.execute("UPDATE schema_version SET version = 4")
-        self.earlier_release(self.scratch)
-        self.assertRaises(DatabaseInUseError, self.open_state, self.scratch)
-        self.assertRaises(DatabaseInUseError, self.open_wal, self.scratch)
-        monitor = LockMonitor(self.scratch.dialect())
-        self.addCleanup(monitor.close)
-        self.assertEqual(monitor.held(), set(MemberLock))
-
-    def test_earlier_release_comes_second(self) -> None:
-        """An earlier release cannot register as the owner of a log in use, also if it has created that log."""
-        self.scratch.execute("DROP FUNCTION raft_log_lock CASCADE")
-        self.open_wal(self.scratch).close()
-        self.open_wal(self.scratch)
-        earlier = self.earlier_release(self.scratch)
-        self.assertRaises(psycopg.errors.RaiseException, earlier.execute, "DELETE FROM raft_log_owner")
-
-    def test_earlier_release_comes_first(self) -> None:
-        """An earlier release that has registered as the owner of a new log excludes this one."""
-        self.earlier_release(self.scratch).execute("DELETE FROM raft_log_owner")
         self.assertRaises(DatabaseInUseError, self.open_wal, self.scratch)
 
     def test_interrupt_of_the_first_query(self) -> None:

@@ -12,7 +12,7 @@ from tests.support.servers.launchers.postgresql import connect
 from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.storage.postgresql.dialect import LOCK_WAIT_S
-from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, WAL_LOCK, keys_of
+from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, WAL_LOCK, key_of
 
 WRITES = 100  # The number of acknowledged writes between two disturbances.
 
@@ -109,7 +109,7 @@ class LogInStorageTests(LogInStorageCase):
         for number, lock in enumerate((WAL_LOCK, ADVISORY_LOCK), 1):
             member.stop()
             with connect(self.database.url) as other:
-                other.execute("SELECT pg_advisory_lock(%s)", keys_of(lock, other.execute))
+                other.execute("SELECT pg_advisory_lock(%s)", [key_of(lock, other.execute)])
                 member.spawn()
                 until("it waits", lambda number=number: member.log_tail().count("waiting for another") == number)  # type: ignore[misc]
                 began_s = time.monotonic()

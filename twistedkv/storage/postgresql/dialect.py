@@ -53,7 +53,7 @@ from twistedkv.storage.postgresql import bloat
 from twistedkv.storage.postgresql.advice import with_advice
 from twistedkv.storage.postgresql.binarycopy import copied
 from twistedkv.storage.postgresql.copies import allow_copies
-from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
+from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, key_of
 from twistedkv.storage.postgresql.rebuilding import in_use_error, is_free
 from twistedkv.storage.postgresql.schemas import MemberSchema
 from twistedkv.storage.postgresql.servers import ServerConnector
@@ -291,11 +291,10 @@ class PostgreSQL(SeekingDialect):
         """
         _configure(connection)
         connection.execute(_limit_waiting(TABLE_WAIT_S))
-        keys = keys_of(lock, connection.execute)
-        if not all(self._lock(connection, key, wait_s) for key in keys):
-            connection.execute("SELECT pg_advisory_unlock_all()")
+        key = key_of(lock, connection.execute)
+        if not self._lock(connection, key, wait_s):
             return False
-        if connection.is_shared(keys[0]):
+        if connection.is_shared(key):
             connection.execute("SELECT pg_advisory_unlock_all()")  # The pooler keeps the session open.
             raise BackendError(
                 f"{self.display_url}: a connection pooler shares this connection, so that other members could open the "

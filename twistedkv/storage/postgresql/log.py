@@ -18,33 +18,24 @@ from twisted.logger import Logger
 
 from twistedkv.storage.backend import DatabaseUnavailableError
 from twistedkv.storage.postgresql.dialect import PostgreSQL, check_replicated
-from twistedkv.storage.postgresql.locks import (
-    ADVISORY_LOCK,
-    AUTHORITY_LOCK,
-    GUARD_OWNER,
-    IS_UNGUARDED,
-    LOCKS,
-    WAL_LOCK,
-    keys_of,
-)
+from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, AUTHORITY_LOCK, LOCKS, WAL_LOCK, key_of
 from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
 from twistedkv.storage.sql.log.replication import ReplicationMode, ReplicationReport
 from twistedkv.storage.sql.log.rows import WALRow
 from twistedkv.storage.sql.log.table import SEGMENT_ROWS
-from twistedkv.storage.sql.schema import Now, authority, raft_log, raft_log_owner
+from twistedkv.storage.sql.schema import Now, authority, raft_log
 
 _AFTER_CREATION: Final = {
     # By default, the space of deleted rows can only be used again when they are a fifth of the table. Compressing a
     # payload would take longer than writing it.
     raft_log: "ALTER TABLE raft_log ALTER payload SET STORAGE EXTERNAL,"
     f" SET (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = {SEGMENT_ROWS // 2})",
-    raft_log_owner: GUARD_OWNER,
     # Default privileges may let other roles read the table. This hides the key until allow_copies() has revoked them.
     authority: f"ALTER TABLE {authority.name} ENABLE ROW LEVEL SECURITY",
 }
 _COPY: Final = "COPY (SELECT number, kind, last_index, payload FROM raft_log ORDER BY number) TO STDOUT (FORMAT BINARY)"
 _WAITS_FOR_STANDBY: Final = (
-    f"SELECT 1 FROM ({LOCKS}) AS lock JOIN pg_stat_activity USING (pid) WHERE key = ANY(%s) AND wait_event = 'SyncRep'"
+    f"SELECT 1 FROM ({LOCKS}) AS lock JOIN pg_stat_activity USING (pid) WHERE key = %s AND wait_event = 'SyncRep'"
 )
 # It is text, because psycopg reads times only in DateStyle ISO.
 _SETTINGS_LOADED: Final = "extract(epoch FROM pg_conf_load_time())::text"
@@ -83,11 +74,8 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
     def lock_wal(self, connection: Any, wait_s: float) -> bool:
         self._follow_settings(connection.execute)
         if self.begin_session(connection, WAL_LOCK, wait_s):
-            # An earlier release created the table without the trigger.
-            if wait_s and connection.execute(f"SELECT {IS_UNGUARDED}").fetchone()[0]:
-                connection.execute(GUARD_OWNER)
             return True
-        if wait_s and connection.execute(_WAITS_FOR_STANDBY, (keys_of(WAL_LOCK, connection.execute),)).fetchone():
+        if wait_s and connection.execute(_WAITS_FOR_STANDBY, (key_of(WAL_LOCK, connection.execute),)).fetchone():
             raise DatabaseUnavailableError(  # A session that waits for a standby remains even after a kill.
                 f"{self.display_url}: the last commit of this member still waits for a synchronous standby; "
                 "start it, or change synchronous_standby_names"
@@ -119,13 +107,13 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
 
     def held_locks(self, connection: Connection) -> set[MemberLock]:
         locks = {MemberLock.STATE: ADVISORY_LOCK, MemberLock.WAL: WAL_LOCK}
-        keys = {name: keys_of(lock, connection.exec_driver_sql) for name, lock in locks.items()}
+        keys = {name: key_of(lock, connection.exec_driver_sql) for name, lock in locks.items()}
         held = {row.key for row in connection.exec_driver_sql(LOCKS)}
-        return {name for name in locks if held.intersection(keys[name])}
+        return {name for name in locks if keys[name] in held}
 
     def end_state_session(self, connection: Connection) -> bool:
-        keys = ", ".join(map(str, keys_of(ADVISORY_LOCK, connection.exec_driver_sql)))
-        end = f"SELECT pg_terminate_backend(pid) FROM (SELECT DISTINCT pid FROM ({LOCKS}) l WHERE key IN ({keys})) s"
+        key = key_of(ADVISORY_LOCK, connection.exec_driver_sql)
+        end = f"SELECT pg_terminate_backend(pid) FROM (SELECT DISTINCT pid FROM ({LOCKS}) l WHERE key = {key}) s"
         for role in ("", "SET LOCAL ROLE NONE; "):  # The login may have more rights than the role that it acts as.
             try:
                 connection.exec_driver_sql(role + end)
@@ -167,7 +155,8 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
     def create_tables(self, connection: Connection, tables: Sequence[Table]) -> None:
         super().create_tables(connection, tables)
         for table in tables:
-            connection.exec_driver_sql(_AFTER_CREATION[table])
+            if table in _AFTER_CREATION:
+                connection.exec_driver_sql(_AFTER_CREATION[table])
 
     def wal_writer(self, connection: Connection) -> Callable[[WALRow], object]:
         return _PreparedInsert(connection).write

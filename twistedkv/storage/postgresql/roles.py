@@ -15,7 +15,7 @@ from psycopg.errors import UndefinedTable
 from psycopg.sql import Literal
 
 from twistedkv.storage.postgresql import libpq
-from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, LOCKS, keys_of
+from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, LOCKS, key_of
 from twistedkv.storage.postgresql.schemas import FIRST_SCHEMA
 from twistedkv.storage.sql.commits import MARK
 from twistedkv.storage.sql.remote.primaries import ServerRole, ServerStatus
@@ -115,12 +115,12 @@ class _Probe:
         self._session.autocommit = True
         ((server, read_only),) = self._execute(_ROLE).fetchall()
         mark = self._value(b"", f"SELECT value FROM bucket_meta WHERE key = decode('{MARK.hex()}', 'hex')")
-        keys = ", ".join(map(str, keys_of(ADVISORY_LOCK, self._execute)))
+        key = key_of(ADVISORY_LOCK, self._execute)
         return ServerStatus(
             address=address,
             server=server,
             role=ServerRole.READ_ONLY if read_only == "on" else ServerRole.PRIMARY,
-            is_in_use=bool(self._execute(f"SELECT 1 FROM ({LOCKS}) AS lock WHERE key IN ({keys})").fetchall()),
+            is_in_use=bool(self._execute(f"SELECT 1 FROM ({LOCKS}) AS lock WHERE key = {key}").fetchall()),
             writer=None if mark is None else mark.partition(b" ")[0],
             wal_rows=self._value(0, "SELECT max(number) FROM raft_log"),
         )
