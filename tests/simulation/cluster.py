@@ -61,8 +61,8 @@ class SimulatedCluster:
                 self._copy_authority(config.own_certificates_directory)
             self._start(config, founding.member_id)
             world.checks.persists(founding.entries, 0)
-        if plan.has_older_member:
-            world.network.without_early_commits.add(founding.member_id)
+        if plan.has_plain_member:
+            world.network.without_extensions.add(founding.member_id)
 
     def founding_of(self, machine: Machine) -> BootstrapPlan:
         """What a member without a log learns from its options, or from the other members."""

@@ -27,7 +27,7 @@ PLAN = {
     "hosts": 4,
     "has_low_limits": False,
     "has_extensions": True,
-    "has_older_member": False,
+    "has_plain_member": False,
     "has_firewalls": True,
     "pre_vote": True,
     "snapshot_count": 100_000,

@@ -66,7 +66,7 @@ class SimulationPlan:
     has_firewalls: bool = False  # a partition closes connections and refuses new ones; otherwise it is silent
     has_low_limits: bool = True  # otherwise, Raft's windows and the slices of work have their real sizes
     is_unequal: bool = False  # during the chaos, links and disks differ, and some clients ask one member after another
-    has_older_member: bool = False  # one of the first members lacks the extension for early commits
+    has_plain_member: bool = False  # one of the first members lacks the extensions, as etcd does
 
     @property
     def features(self) -> list[str]:
@@ -124,5 +124,5 @@ class SimulationPlan:
             has_firewalls=later.random() < 0.5,
             ordeal=plan.ordeal or (later.choice(list(SLOWNESS)) if later.random() < 0.15 else ""),
             is_unequal=later.random() < 0.4,
-            has_older_member=later.random() < 0.25,
+            has_plain_member=later.random() < 0.25,
         )

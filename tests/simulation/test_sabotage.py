@@ -19,7 +19,7 @@ _SEEDS = range(10)
 # No faults, and only the clients that ask another member after each answer.
 _UNEQUAL = {
     **dict.fromkeys(ALL_FEATURES, False),
-    **dict.fromkeys(("reconfigures", "deadly_votes", "compares", "has_older_member", "has_low_limits"), False),
+    **dict.fromkeys(("reconfigures", "deadly_votes", "compares", "has_plain_member", "has_low_limits"), False),
     **dict.fromkeys(("clients", "watchers", "owners", "v2_clients"), 0),
     "size": 3,
     "ordeal": "",
@@ -107,5 +107,5 @@ class EarlyCommitTests(SafeguardCase):
         self.assert_noticed("quorum-of-early-commits", "only 2 of 5 voters have synced", size=5)
 
     def test_member_without_the_extension(self) -> None:
-        self.assert_noticed("extension-for-early-commits", "uncommitted commit index", has_older_member=True)
-        self.assert_noticed("extension-for-early-reads", "uncommitted read index", has_older_member=True)
+        self.assert_noticed("extension-for-early-commits", "uncommitted commit index", has_plain_member=True)
+        self.assert_noticed("extension-for-early-reads", "uncommitted read index", has_plain_member=True)

@@ -192,9 +192,9 @@ class StayingLeaderTests(NearCase):
         self.play(scenario)
 
     @slow
-    def test_a_voter_of_an_earlier_release(self):
+    def test_a_voter_without_the_extensions(self):
         async def scenario(world, leader):
-            world.network.without_reports.add(followers(world)[0].member_id)
+            world.network.without_extensions.add(followers(world)[0].member_id)
             move_away(leader)
             self.assertEqual(await moves_in(world, 2 * AIM_S), 0)
 
@@ -220,9 +220,9 @@ class StayingLeaderTests(NearCase):
             chosen = world.machine("follower")
             move_away(chosen)
             await world.sleep(5)
-            world.network.without_reports.add(chosen.member_id)
+            world.network.without_extensions.add(chosen.member_id)
             await move_leader(world, chosen)
-            world.network.without_reports.clear()
+            world.network.without_extensions.clear()
             self.assertEqual(await moves_in(world, 2 * AIM_S), 0)
 
         self.play(scenario)

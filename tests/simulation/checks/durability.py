@@ -78,7 +78,7 @@ class DurabilityChecks:
 
     def _announces(self, message: Message, what: str, index: int) -> None:
         """A member without the extension gets no index that its leader has not committed."""
-        if not self._world.network.takes_early_commits(message.to):
+        if not self._world.network.announces_extensions(message.to):
             node = self._world.machines[message.sender].node
             if node is not None and index > node.commit:
                 raise Violation(f"{message.to:x} lacks early commits, and gets the uncommitted {what} {index}")

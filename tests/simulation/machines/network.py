@@ -78,8 +78,7 @@ class SimulatedNetwork:
         self.damaged_snapshot_taken = observer.damaged_snapshot_taken
         self.quality = PERFECT
         self.has_extensions = has_extensions
-        self.without_reports: set[int] = set()  # members that lack only this extension
-        self.without_early_commits: set[int] = set()  # the same
+        self.without_extensions: set[int] = set()  # members that lack them although the others have them
         self.inequality: Inequality | None = None
         self._report_random = Random(0)
         self._has_firewalls = has_firewalls
@@ -99,9 +98,9 @@ class SimulatedNetwork:
         """The share of snapshots that are damaged during the transfer."""
         return self.quality.snapshots_damaged
 
-    def takes_early_commits(self, member: int) -> bool:
-        """Whether a member announces this extension."""
-        return self.has_extensions and member not in self.without_early_commits
+    def announces_extensions(self, member: int) -> bool:
+        """Whether a member announces the extensions of the peer protocol."""
+        return self.has_extensions and member not in self.without_extensions
 
     # --- partitions ----------------------------------------------------------------------------------
 
@@ -313,16 +312,12 @@ class SimulatedTransport:
 
     def version(self, member_id: int) -> PeerVersion:
         """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
-        extended = self._network.has_extensions
+        extended = self._network.announces_extensions(member_id)
         return PeerVersion(
             3,
             5,
             is_ours=True,
-            batches_leases=extended,
-            has_fast_reads=extended,
-            has_bound_proposals=extended,
-            has_early_commits=self._network.takes_early_commits(member_id),
-            has_voter_reports=extended and member_id not in self._network.without_reports,
+            has_extensions=extended,
             election_timeout_ms=self._election_timeout_ms if extended else 0,
         )
 

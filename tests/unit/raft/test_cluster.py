@@ -14,7 +14,6 @@ from tests.simulation.sabotage import LACKING
 from tests.support.examples import examples
 from tests.support.selection import slow
 from twistedkv.pb import raft_pb2
-from twistedkv.protocols.peer.identity import BOUND_PROPOSALS, EARLY_COMMITS, FAST_FAILOVER, FAST_READS
 from twistedkv.raft.confchange import ConfChangeError, decode
 from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.log import NO_LIMIT, RaftLog
@@ -35,7 +34,8 @@ from twistedkv.raft.messages import (
 from twistedkv.raft.node import RaftNode
 
 STEPS = 12_000  # One step in ten is a tick.
-EXTENSIONS = (BOUND_PROPOSALS, EARLY_COMMITS, FAST_FAILOVER, FAST_READS)
+EXTENSIONS = ("bound-proposals", "early-commits", "fast-failover", "fast-reads")
+BOUND_PROPOSALS, EARLY_COMMITS, FAST_FAILOVER, FAST_READS = EXTENSIONS
 
 
 class Server:

@@ -19,7 +19,7 @@ from twistedkv.server.core.reads import CATCH_UP_S
 from twistedkv.server.etcdfiles.bbolt import BoltReader
 from twistedkv.state.v2 import auth as v2auth
 
-EARLY = PeerVersion(3, 5, is_ours=True, batches_leases=True, has_fast_reads=True, has_early_commits=True)
+EARLY = PeerVersion(3, 5, is_ours=True, has_extensions=True)
 LATE_S = 0.2
 LEASE, OTHER_LEASE = 7, 8
 

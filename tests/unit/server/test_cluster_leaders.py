@@ -11,7 +11,7 @@ from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.server.membership.transfer import transfer
 
-WITH_BOUND_PROPOSALS = dict.fromkeys(range(1, 6), PeerVersion(3, 5, is_ours=True, has_bound_proposals=True))
+WITH_EXTENSIONS = dict.fromkeys(range(1, 6), PeerVersion(3, 5, is_ours=True, has_extensions=True))
 
 
 class HandoverTests(WiredCase):
@@ -121,7 +121,7 @@ class BoundHandoverTests(HandoverTests):
 
     def setUp(self) -> None:
         super().setUp()
-        self.wires.versions |= WITH_BOUND_PROPOSALS
+        self.wires.versions |= WITH_EXTENSIONS
 
     def test_a_put_that_cannot_be_passed_on(self) -> None:
         """The put succeeds without the former leader, which does not add its copy when it returns."""
@@ -134,7 +134,7 @@ class RepeatedPutTests(WiredCase):
 
     def setUp(self) -> None:
         super().setUp()
-        self.wires.versions |= WITH_BOUND_PROPOSALS
+        self.wires.versions |= WITH_EXTENSIONS
 
     def test_two_failovers_in_a_row(self) -> None:
         """The second leader fails as soon as a follower has repeated its puts. Both leaders return."""

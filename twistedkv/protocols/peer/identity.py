@@ -26,17 +26,20 @@ LEASES_INTERNAL_PATH: Final = "/leases/internal"
 LEVEL_FIELD: Final = "X-Twistedkv-Feature-Level"  # See twistedkv.state.cluster.levels. etcd does not send this field.
 # The checksum of a snapshot's database, in 8 hexadecimal digits. etcd does not send this field.
 CRC_FIELD: Final = "X-Twistedkv-Crc32c"
-# The value is 1 or 0. etcd and release 0.1 do not send this field.
+# The value is 1 or 0. etcd does not send this field.
 HASHES_FIELD: Final = "X-Twistedkv-Ignores-Compaction-Hashes"
 # The extensions of etcd's protocol that the sender supports, separated by commas. Unlike a feature level, they are not
-# stored, so they do not prevent a rollback. etcd and releases before 1.2 do not send this field.
+# stored, so they do not prevent a rollback. etcd does not send this field.
 EXTENSIONS_FIELD: Final = "X-Twistedkv-Extensions"
-LEASE_BATCHES: Final = "lease-batches"  # See twistedkv.server.lease.
-FAST_READS: Final = "fast-reads"  # See twistedkv.server.core.reads and RaftNode.read_index().
-BOUND_PROPOSALS: Final = "bound-proposals"  # See twistedkv.server.core.lostproposals.
-SEPARATE_PROPOSALS: Final = "separate-proposals"  # See twistedkv.protocols.peer.peers.
-VOTER_REPORTS: Final = "voter-reports"  # See twistedkv.server.leadership.
-EARLY_COMMITS: Final = "early-commits"  # See RaftState.connect().
+# Release 1.5.0 looks for each of these names. We use them only together, and treat a member that lacks one like etcd.
+EXTENSIONS: Final = (
+    "lease-batches",  # Messages of the type LEASE_QUERIES. See twistedkv.server.lease.
+    "fast-reads",  # Requests for a read index may overlap and have a term. See twistedkv.server.core.reads.
+    "bound-proposals",  # Messages of the type BOUND_PROPOSE. See twistedkv.server.core.lostproposals.
+    "separate-proposals",  # Proposals on the append stream. See twistedkv.protocols.peer.peers.
+    "voter-reports",  # Messages of the type VOTER_REPORT. See twistedkv.server.leadership.
+    "early-commits",  # A commit index may depend on the receiver's own sync. See RaftState.connect().
+)
 FAST_FAILOVER: Final = "fast-failover"  # Followed by "=" and the election timeout in ms. See Replicator.refused().
 INCOMPATIBLE: Final = "incompatible version"
 CLUSTER_ID_MISMATCH: Final = "cluster ID mismatch"
@@ -63,8 +66,7 @@ class PeerIdentity:
     @property
     def extensions(self) -> str:
         """The value of :data:`EXTENSIONS_FIELD`."""
-        names = (LEASE_BATCHES, FAST_READS, BOUND_PROPOSALS, SEPARATE_PROPOSALS, VOTER_REPORTS, EARLY_COMMITS)
-        return f"{', '.join(names)}, {FAST_FAILOVER}={self.election_timeout_ms}"
+        return f"{', '.join(EXTENSIONS)}, {FAST_FAILOVER}={self.election_timeout_ms}"
 
     def fields(self) -> str:
         """The header fields for every request."""
@@ -151,18 +153,15 @@ def sender_version(fields: Mapping[str, str]) -> PeerVersion:
     """The sender's version. If the header is missing it is older than any supported version."""
     major, minor = major_minor(fields.get("x-server-version", _NO_VERSION)) or (0, 0)
     extensions = {name.strip() for name in fields.get(EXTENSIONS_FIELD.lower(), "").split(",")}
+    has_extensions = extensions.issuperset(EXTENSIONS)
+    timeouts_ms = [int(found[1]) for found in map(_FAILOVER.fullmatch, extensions) if found]
     return PeerVersion(
         major,
         minor,
         is_ours=LEVEL_FIELD.lower() in fields,
         ignores_hashes=fields.get(HASHES_FIELD.lower()) == "1",
-        batches_leases=LEASE_BATCHES in extensions,
-        has_fast_reads=FAST_READS in extensions,
-        has_bound_proposals=BOUND_PROPOSALS in extensions,
-        election_timeout_ms=max((int(found[1]) for found in map(_FAILOVER.fullmatch, extensions) if found), default=0),
-        has_separate_proposals=SEPARATE_PROPOSALS in extensions,
-        has_voter_reports=VOTER_REPORTS in extensions,
-        has_early_commits=EARLY_COMMITS in extensions,
+        has_extensions=has_extensions,
+        election_timeout_ms=max(timeouts_ms, default=0) if has_extensions else 0,
     )
 
 

@@ -20,14 +20,9 @@ class PeerVersion(NamedTuple):
     minor: int
     is_ours: bool = False  # Whether the member runs twistedkv, in a later release than the first.
     ignores_hashes: bool = False  # Whether it says that it does not compare the hashes of compactions.
-    batches_leases: bool = False  # Whether it says that it answers messages of the type LEASE_QUERIES.
-    has_fast_reads: bool = False  # Whether it says that requests for a read index may overlap and have a term.
-    has_bound_proposals: bool = False  # Whether it says that it accepts messages of the type BOUND_PROPOSE.
+    has_extensions: bool = False  # Whether it announces all of twistedkv.protocols.peer.identity.EXTENSIONS.
     # Its election timeout, if it says that its leases are safe when an election precedes that timeout; otherwise 0.
     election_timeout_ms: int = 0
-    has_separate_proposals: bool = False  # Whether it says that it accepts proposals on the append stream.
-    has_voter_reports: bool = False  # Whether it says that it sends and accepts messages of the type VOTER_REPORT.
-    has_early_commits: bool = False  # Whether it says that a commit index may depend on its own sync.
 
 
 class PeerReply(NamedTuple):

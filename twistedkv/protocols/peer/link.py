@@ -144,7 +144,7 @@ class PeerLink:
         observer, entry_encoder = self._context.observer, self._context.entry_encoder
         is_appends = kind is APPENDS
         if is_appends:
-            self._bulk_types = {MessageType.APPEND, *(PROPOSALS if version.has_separate_proposals else ())}
+            self._bulk_types = {MessageType.APPEND, *(PROPOSALS if version.has_extensions else ())}
         sent = partial(self._written, kind)
         encoder = AppendEncoder(entry_encoder) if is_appends else MessageEncoder(entry_encoder)
         writer = StreamWriter(

@@ -84,7 +84,7 @@ class Replicator:
         if self.node.leader == self.me:
             return True
         version = self._peers.version(self.node.leader)
-        return version is not None and version.has_fast_reads
+        return version is not None and version.has_extensions
 
     def leader_has_bound_proposals(self) -> bool:
         """Whether the leader is this member, or has announced that it accepts proposals that are bound to its term.
@@ -95,12 +95,12 @@ class Replicator:
         if leader == self.me:
             return True
         version = self._peers.version(leader) or self._release.others.known().get(leader)
-        return version is not None and version.has_bound_proposals
+        return version is not None and version.has_extensions
 
     def takes_early_commits(self, member_id: int) -> bool:
         """Whether a member has announced, on the streams that are open now, that it takes early commit indexes."""
         version = self._peers.version(member_id)
-        return version is not None and version.has_early_commits
+        return version is not None and version.has_extensions
 
     def may_be_ahead_of_leader(self) -> bool:
         """Whether this member may apply an entry before its leader has committed it."""

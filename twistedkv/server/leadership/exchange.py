@@ -86,7 +86,7 @@ class ReportExchange:
         )
         for voter in voters:
             version = self.peers.version(voter)
-            if version is not None and version.has_voter_reports:
+            if version is not None and version.has_extensions:
                 self.links.by_id[voter].stamp(report, now_s)
                 self.peers.send(
                     [Message(MessageType.VOTER_REPORT, voter, self._me, context=report.SerializeToString())]

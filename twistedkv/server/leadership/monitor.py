@@ -219,9 +219,9 @@ class LeaderMonitor:
         return Rating.of(self._links.round_trips_s(measure), voters, self.writer.average_sync_s)
 
     def _all_report(self) -> bool:
-        """Whether no voter is known to run etcd, or a release without reports."""
+        """Whether no voter is known to lack the extensions, as etcd does."""
         known = self.known_versions()
-        return all(known[voter].has_voter_reports for voter in self._links.by_id if voter in known)
+        return all(known[voter].has_extensions for voter in self._links.by_id if voter in known)
 
     def _is_current(self, voter: int) -> bool:
         """Whether a voter accepts entries, and has stored all that were committed at the last check."""

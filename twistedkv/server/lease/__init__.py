@@ -4,8 +4,8 @@ A request goes from ``forward.py`` to the leader's ``primary.py`` in one of two 
 
 - In batches, which ``responder.py`` answers. They are messages on the streams that Raft has open anyway, so any number
   of requests take one round trip. A member announces in a header of its streams that it answers them.
-- As etcd's HTTP requests, one for each lease and connection, if the leader or the follower runs etcd or a release
-  before 1.2. ``peerclient.py`` sends them, and ``peerapi.py`` answers them.
+- As etcd's HTTP requests, one for each lease and connection, if the leader or the follower runs etcd.
+  ``peerclient.py`` sends them, and ``peerapi.py`` answers them.
 
 Invariants:
 - A request takes one round trip, however many clients there are: ``tests/simulation/test_roundtrips.py``.

@@ -194,7 +194,7 @@ class LeaseForward:
             self.responder.answer([pending.query for pending in self._take_unsent()], self._answered)
         elif not leader or (version := self.peers.version(leader)) is None:
             return  # No leader is connected. The next tick checks again.
-        elif not version.batches_leases:
+        elif not version.has_extensions:
             self._post_some(leader)
         elif batch := self._take_unsent():
             now_s = self.clock.seconds()

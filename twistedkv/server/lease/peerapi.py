@@ -1,4 +1,4 @@
-"""Answers lease renewals and TTL queries that members of etcd and of releases before 1.2 post to the peer port.
+"""Answers lease renewals and TTL queries that members of etcd post to the peer port.
 
 Status codes and texts are etcd's (``server/lease/leasehttp/http.go``), because its members compare them. A member that
 does not lead refuses both requests, because it does not know when leases expire.

@@ -1,4 +1,4 @@
-"""Posts a lease renewal or a TTL query to the peer port of a leader that runs etcd or a release before 1.2.
+"""Posts a lease renewal or a TTL query to the peer port of a leader that runs etcd.
 
 Source: etcd ``server/lease/leasehttp/http.go``, RenewHTTP and TimeToLiveHTTP.
 """

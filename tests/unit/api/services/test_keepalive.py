@@ -60,7 +60,7 @@ class KeepAliveStreamTests(SynchronousTestCase):
         member.answer("Put", PutRequest(key=b"secret", lease=FORBIDDEN))
         member.add_user("app")
         member.enable_auth()
-        member.peers.versions[LEADER] = PeerVersion(3, 5, is_ours=True, batches_leases=True)
+        member.peers.versions[LEADER] = PeerVersion(3, 5, is_ours=True, has_extensions=True)
         member.follow(LEADER)
         member.member.raft_driver.stop()  # no elections and no repetitions
         self.request_ids = {}

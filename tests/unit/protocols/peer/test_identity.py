@@ -8,6 +8,7 @@ from twistedkv.config.urls import MemberURL
 from twistedkv.protocols.http1.heads import parse_head
 from twistedkv.protocols.peer.identity import (
     CLUSTER_ID_MISMATCH,
+    EXTENSIONS,
     INCOMPATIBLE,
     PeerIdentity,
     parse_id,
@@ -40,23 +41,28 @@ class IdentityTests(SynchronousTestCase):
         self.assertTrue(sender_version(dict(parse_head(request[:-4]).fields)).ignores_hashes)
         self.assertFalse(sender_version(self.fields).ignores_hashes)
 
+    def test_header_has_the_names_that_1_5_0_looks_for(self) -> None:
+        self.assertEqual(
+            replace(self.identity, election_timeout_ms=1500).extensions,
+            "lease-batches, fast-reads, bound-proposals, separate-proposals, voter-reports, early-commits, "
+            "fast-failover=1500",
+        )
+
     def test_extensions(self) -> None:
-        """A member takes batches of lease queries only if it says so. A later release may name more extensions."""
-        self.assertTrue(sender_version(self.fields).batches_leases)
-        for text, expected in (("other, lease-batches", True), ("lease-batches-2", False), ("", False)):
-            self.assertIs(sender_version({"x-twistedkv-extensions": text}).batches_leases, expected)
-        self.assertFalse(sender_version({"x-twistedkv-feature-level": "4"}).batches_leases)
-        self.assertTrue(sender_version(self.fields).has_fast_reads)
-        self.assertFalse(sender_version({"x-twistedkv-extensions": "lease-batches"}).has_fast_reads)
-        self.assertTrue(sender_version(self.fields).has_bound_proposals)
-        self.assertFalse(sender_version({"x-twistedkv-extensions": "fast-reads"}).has_bound_proposals)
-        self.assertTrue(sender_version(self.fields).has_early_commits)
-        self.assertFalse(sender_version({"x-twistedkv-extensions": "fast-reads"}).has_early_commits)
+        """A member has the extensions only if it names all of them. A later release may name more."""
+        own = self.identity.extensions
+        self.assertTrue(sender_version(self.fields).has_extensions)
+        self.assertTrue(sender_version({"x-twistedkv-extensions": f"other, {own}"}).has_extensions)
+        self.assertFalse(sender_version({"x-twistedkv-feature-level": "4"}).has_extensions)
+        for name in EXTENSIONS:
+            self.assertFalse(sender_version({"x-twistedkv-extensions": own.replace(name, f"{name}-2")}).has_extensions)
 
     def test_election_timeout(self) -> None:
-        own = replace(self.identity, election_timeout_ms=1500).extensions
-        for text, expected in ((own, 1500), ("fast-reads", 0), ("fast-failover=", 0), ("fast-failover=1s", 0)):
-            self.assertEqual(sender_version({"x-twistedkv-extensions": text}).election_timeout_ms, expected)
+        """It counts only together with the other extensions."""
+        for text, expected in (("fast-failover=1500", 1500), ("", 0), ("fast-failover=", 0), ("fast-failover=1s", 0)):
+            header = ", ".join([*EXTENSIONS, text])
+            self.assertEqual(sender_version({"x-twistedkv-extensions": header}).election_timeout_ms, expected)
+        self.assertEqual(sender_version({"x-twistedkv-extensions": "fast-failover=1500"}).election_timeout_ms, 0)
 
     def test_versions_must_fit_both_ways(self) -> None:
         """Each side's version must be at least the other's minimum."""

@@ -99,17 +99,7 @@ class StreamTests(NetworkCase):
 
     def test_version_and_features_are_reported(self) -> None:
         self.network.introduce()
-        expected = PeerVersion(
-            major=3,
-            minor=5,
-            is_ours=True,
-            batches_leases=True,
-            has_fast_reads=True,
-            has_bound_proposals=True,
-            has_separate_proposals=True,
-            has_voter_reports=True,
-            has_early_commits=True,
-        )
+        expected = PeerVersion(major=3, minor=5, is_ours=True, has_extensions=True)
         self.assertEqual(self.one.version(2), expected)
 
     def test_error_at_the_loss_of_a_stream(self) -> None:

@@ -323,7 +323,7 @@ class BatchTests(ForwardTestCase):
 
     def setUp(self) -> None:
         super().setUp()
-        self.peers.versions = {each: PeerVersion(3, 5, is_ours=True, batches_leases=True) for each in (B, C)}
+        self.peers.versions = {each: PeerVersion(3, 5, is_ours=True, has_extensions=True) for each in (B, C)}
 
     def batches(self, leader: int = B):
         """The queries in each message since the last call, which must all be for ``leader``."""
