@@ -27,7 +27,6 @@ class MemberQuotas:
             applier=applier,
             has_leader=lambda: member.has_usable_leader,
             headers=ResponseHeaders(member.cluster.header, applier.store, member.wal.node),
-            peers=peers,
             proposer=member.requests.proposer,
             random=member.host.random,
             reads=member.requests.reads,

@@ -9,7 +9,6 @@ from twistedkv.errors import QUOTA_NEEDS_LIMIT, Code, RPCError, UserNotFoundErro
 from twistedkv.pb.methods import LIST_QUOTAS, SET_QUOTA
 from twistedkv.pb.quotas_pb2 import ListQuotasRequest, Quota, SetQuotaRequest, SetQuotaResponse
 from twistedkv.protocols.rpc import Call, ServerMethod
-from twistedkv.quotas.members import QuotaPeers
 from twistedkv.quotas.report import UsageReporter
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.proposals import Proposer
@@ -33,7 +32,6 @@ class QuotaService:
     applier: Applier
     has_leader: Callable[[], bool]
     headers: ResponseHeaders
-    peers: QuotaPeers
     proposer: Proposer
     random: Random
     reads: ReadIndexQueue
@@ -80,8 +78,6 @@ class QuotaService:
             self._adding -= 1
 
     async def _propose(self, change: SetQuotaRequest, caller: Caller) -> None:
-        if self.applier.feature_level < QUOTAS:
-            await self.peers.check_support()
         # The level is proposed each time, for members that have joined under an etcd leader, whose snapshot lacked it.
         await propose_level(self.applier, self.proposer, QUOTAS, random=self.random)
         entry = quota_entry(change)

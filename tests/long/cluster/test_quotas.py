@@ -3,11 +3,10 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.support.clients.quotas import list_quotas, set_quota, use_of
+from tests.support.clients.quotas import set_quota, use_of
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.load.manykeys import VALUE_BYTES, key_of, load_keys
 from tests.support.measurement.pauses import Pauses
-from tests.support.released.program import Release011Process
 from tests.support.servers.cases.case import ServerCase
 from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.errors import Code
@@ -57,26 +56,3 @@ class ManyKeysTests(ServerCase):
         began_s = time.monotonic()
         self.assertEqual([client.call(each).code for each in (PutRequest(key=b"a"), RangeRequest(key=b"a"))], [0, 0])
         return time.monotonic() - began_s
-
-
-class UpgradeTests(ServerCase):
-    def test_one_member_after_the_other(self) -> None:
-        """The first quota is refused, with the names of the members that are not upgraded yet, and these keep working.
-        Afterwards, all members count the keys from before, and enforce the quota."""
-        cluster = self.cluster_of(*[Release011Process] * 3)
-        cluster.start()
-        first, *others = cluster.members
-        self.assertEqual(list_quotas(self.client(first)).code, Code.UNIMPLEMENTED)
-        first.upgrade()
-        while others:
-            reply = set_quota(self.client(first), prefix=b"a/", keys=2)
-            self.assertEqual(reply.code, Code.FAILED_PRECONDITION, reply)
-            self.assertEqual([each for each in cluster.members if each.name in reply.text], others)
-            self.assertEqual(list(list_quotas(self.client(first)).message.quotas), [])
-            cluster.ctl("put", f"a/{len(others)}", "value", members=others)
-            others.pop().upgrade()
-        cluster.wait_until_equal()
-        self.assertEqual(set_quota(self.client(first), prefix=b"a/", keys=2).text, "")
-        for client in map(self.client, cluster.members):
-            self.assertEqual(use_of(client, b"a/"), (2, 2 * len("a/1value")))
-            self.assertEqual(client.call(PutRequest(key=b"a/3")).code, Code.RESOURCE_EXHAUSTED)

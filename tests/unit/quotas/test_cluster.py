@@ -2,21 +2,17 @@
 
 import json
 
-from tests.support.members.wires import WiredCase, learner
+from tests.support.members.wires import WiredCase
 from tests.support.protocols.calls import RecordedCall
 from twistedkv.api.services.builder import key_methods
-from twistedkv.config.joining import REPLICA_SUFFIX
-from twistedkv.errors import Code, QuotaExceededError
+from twistedkv.errors import QuotaExceededError
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from twistedkv.pb.methods import DELETE_RANGE, LEASE_GRANT, LIST_QUOTAS, PUT, SET_QUOTA, TXN
 from twistedkv.pb.quotas_pb2 import ListQuotasRequest, Quota, SetQuotaRequest
-from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.protocols.rpc import MethodTable
 from twistedkv.quotas.builder import MemberQuotas
 from twistedkv.state.auth.caller import Caller
-from twistedkv.state.cluster.levels import QUOTAS
 from twistedkv.storage.backend import Batch, Bucket
 
 
@@ -61,33 +57,12 @@ class FirstQuotaTests(ClusterCase):
             json.dumps(json.loads(answer) | fields).encode() if sender == member_id else answer
         )
 
-    def assert_refused_for(self, name):
-        error = self.limit(1).error
-        self.assertEqual(error.code, Code.FAILED_PRECONDITION)
-        self.assertIn(f"member {name}", error.text)
-        self.assertLess(self.first.member.state.applier.feature_level, QUOTAS)
-
-    def test_an_earlier_release(self):
-        self.report(self.third.member_id, feature_level=QUOTAS - 1)
-        self.assert_refused_for(f"m{self.third.member_id}")
-
-    def test_a_member_that_is_down_prevents_only_the_first_quota(self):
-        """A member that is down prevents the first quota, but not later changes."""
+    def test_a_member_that_is_down_gets_the_quota_later(self):
         self.stop(self.third)
-        self.assert_refused_for(f"m{self.third.member_id}")
+        self.assertIsNone(self.limit(1).error)
         self.start(self.third)
-        self.assertIsNone(self.limit(1).error)
-        self.stop(self.third)
-        self.assertIsNone(self.limit(2).error)
-
-    def test_a_replica_that_is_down(self):
-        """Nobody waits for a replica, unlike for any other learner."""
-        added = self.first.member.requests.proposer.change_members(learner(4))
-        self.until(lambda: added.called)
-        self.assert_refused_for("m4")
-        named = ClusterMemberAttrSetRequest(member_ID=4, member_attributes=Attributes(name="m4" + REPLICA_SUFFIX))
-        self.done(self.first.propose(InternalRaftRequest(cluster_member_attr_set=named)))
-        self.assertIsNone(self.limit(1).error)
+        self.assert_equal_states()
+        self.assertEqual(self.listed(self.third).quotas, self.listed(self.first).quotas)
 
     def test_a_member_of_etcd(self):
         self.report(self.third.member_id, feature_level=1)
