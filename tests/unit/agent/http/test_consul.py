@@ -255,9 +255,9 @@ class BlockingTests(ConsulCase):
             self.assertEqual(self.received(clients[0]).index, index)
 
     def test_foreign_index_is_answered_at_once(self) -> None:
-        """That is an older one, one of release 1.2, also as Lua prints it, and one of another cluster."""
+        """That is an older one, or one of another cluster."""
         index = self.get(WEB).index
-        for other in (1, 1 << 20, index + 3_000_000, "1.048576004e%2B15", "1.048576004e+15", 2**64 - 1):
+        for other in (1, 1 << 20, index + 3_000_000, 2**64 - 1):
             self.assertEqual(self.get(f"{WEB}?index={other}").index, index)
 
     def test_another_list_at_the_same_revision(self) -> None:

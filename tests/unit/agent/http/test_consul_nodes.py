@@ -1,6 +1,5 @@
 """Nodes, the instances that share an address, and dead machines. tests/system/cli/test_consul_nodes.py has Consul."""
 
-import json
 from urllib.parse import quote
 
 from tests.support.discovery.memoryagent import NODE
@@ -9,11 +8,9 @@ from twistedkv.agent.http.consul.registration.nodekeys import LEASE_TTL_S
 from twistedkv.agent.nodes import Node, is_shown
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services import listing
-from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.statuses import CheckResult, HealthReport, entries_in, report_key, statuses_of
-from twistedkv.pb.methods import LEASE_GRANT, LEASE_LEASES, LEASE_REVOKE, LEASE_TIME_TO_LIVE, RANGE
+from twistedkv.client.discovery.statuses import entries_in, statuses_of
+from twistedkv.pb.methods import LEASE_LEASES, LEASE_REVOKE, LEASE_TIME_TO_LIVE, RANGE
 from twistedkv.pb.rpc_pb2 import (
-    LeaseGrantRequest,
     LeaseLeasesRequest,
     LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
@@ -236,22 +233,6 @@ class NodeTests(NodeCase):
         self.start(N2)
         self.register()
         self.assertEqual([self.listed(f"?near={name}")[0][0] for name in ("n2", "_agent")], ["n2", "n1"])
-
-    def test_keys_of_release_1_1_are_taken_over(self):
-        """The instance stays in service through the upgrade, and its TTL check keeps passing."""
-        self.stop()
-        self.put("consul/agents/n1/services/a", json.dumps(WEB | {"Checks": [TTL | {"CheckID": "c"}]}))
-        earlier = Instance("web", "10.0.0.9:80", consul={"ID": "a", "Name": "web"})
-        lease = self.call(LEASE_GRANT, LeaseGrantRequest(TTL=LEASE_TTL_S)).ID
-        created = self.put(PLAIN, earlier.encoded(), lease)
-        self.put(report_key(earlier).decode(), HealthReport(earlier, (CheckResult("c", True),)).encoded(), lease)
-        self.cluster.advance(1)
-        self.start()
-        self.assertEqual(self.listed(""), [("n1", "a")])
-        self.stop()
-        self.start()
-        self.cluster.advance(2 * LEASE_TTL_S)
-        self.assertEqual({key: pair.create_revision for key, pair in self.keys("services/").items()}, {PLAIN: created})
 
 
 class DeadNodeTests(NodeCase):

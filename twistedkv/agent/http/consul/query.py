@@ -20,8 +20,7 @@ DEFAULT_WAIT_S: Final = 300.0  # Consul has the same default.
 _TRUE: Final = ("", "1", "t", "T", "true", "TRUE", "True")
 _FALSE: Final = ("0", "f", "F", "false", "FALSE", "False")
 _MAX_NUMBER: Final = (1 << 63) - 1  # No revision is higher.
-# Spring sends -1. Lua prints a large index of release 1.2 with an exponent, whose + is a space unless it is escaped.
-_NO_INDEX: Final = re.compile(r"|-1|[0-9](\.[0-9]+)?e[+ ][0-9]+")
+_NO_INDEX: Final = ("", "-1")  # Spring sends -1.
 
 _Parameters = Mapping[str, Sequence[str]]
 
@@ -81,7 +80,7 @@ class ConsulQuery:
             if any(value not in unsupported.harmless for value in parameters.get(name, ())):
                 raise ConsulRequestError(f"twistedkv does not support the parameter {name}: {unsupported.advice}")
         return cls(
-            index=0 if _NO_INDEX.fullmatch(_first(parameters, "index")) else _number(parameters, "index"),
+            index=0 if _first(parameters, "index") in _NO_INDEX else _number(parameters, "index"),
             wait_s=min(_duration_s(parameters, "wait") or DEFAULT_WAIT_S, MAX_WAIT_S),
             tags=frozenset(tag.lower() for tag in parameters.get("tag", ())),
             only_passing=_flag(parameters, "passing"),

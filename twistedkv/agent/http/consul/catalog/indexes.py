@@ -15,7 +15,7 @@ Its own index  Cause                               Response
 40555          It lags, or has another list.       If it does not catch up in about a second: 43555
 =============  ==================================  ================================================
 
-It does not try to catch up with a revision far beyond the cluster's, as in an index of release 1.2. An agent that
+It does not try to catch up with a revision far beyond the cluster's, as in another cluster's index. An agent that
 is cut off tries until the end of ``wait``, and then returns its own, lower index.
 """
 

@@ -81,8 +81,8 @@ class NodeRegistrations(RegistrationSet):
             leases = await self._leases_in(STATUSES + remaining.identity.path)
             for lease_id in leases or await self._leases_in(report_key(remaining)):
                 self._writer.inherit(lease_id)
-                if remaining.node:  # An instance may now get another key, and its earlier one would stay passing.
-                    self._earlier_leases.add(lease_id)
+                # An instance may now get another key, and its earlier one would stay passing.
+                self._earlier_leases.add(lease_id)
 
     def publish(self, specs: Sequence[RegistrationSpec], maintenance: str | None) -> None:
         """Register these instances from now on, and the node with the reason for its maintenance."""

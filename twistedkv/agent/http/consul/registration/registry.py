@@ -278,12 +278,10 @@ class AgentRegistry(PersistentTask):
             checks = tuple(self._resumed_check(definition, check) for check in definition.checks)
             self.services[definition.id] = self._local(definition, checks)
         self._publish()
-        await self._ttls.save(self._owners.keys() - self._ttls.states.keys())  # Release 1.1 has not stored them.
 
     def _remaining(self, definition: ServiceDefinition) -> Status | None:
-        """The status that an earlier process has left, unless its lease has expired. Release 1.1 wrote no node."""
-        identity = definition.instance.identity
-        status = self._catalog.status(identity) or self._catalog.status(identity.without_node)
+        """The status that an earlier process has left, unless its lease has expired."""
+        status = self.status(definition.instance)
         if status is None or status.is_node_down or not is_shown(status):
             return None
         return status if status.instance.consul.get("ID") == definition.id else None
@@ -295,19 +293,17 @@ class AgentRegistry(PersistentTask):
         Check  The earlier process has left         The check starts with
         =====  ===================================  ==========================================================
         TTL    a state in the :class:`TTLStore`     that state and its deadline
-        TTL    a report of release 1.1              the reported result, because 1.1 stored no states
         probe  a report                             the reported result, so that a quick restart leaves no gap
         any    none of these, because they expired  ``critical``
         =====  ===================================  ==========================================================
         """
         is_ttl, stored = bool(definition.ttl_s), self._ttls.states.get(definition.id)
         report = self._remaining(service)
-        is_from_1_1 = report is not None and not report.instance.node
         reported = {result.name: result for result in report.checks}.get(definition.id) if report else None
         if is_ttl and stored is not None:
             check = self._check(service, definition, stored.status, stored.output)
             check.deadline_s = min(stored.deadline_s, check.deadline_s)
-        elif reported is not None and (is_from_1_1 or not is_ttl):
+        elif reported is not None and not is_ttl:
             check = self._check(service, definition, status_of(reported), reported.output)
         else:
             check = self._check(service, definition, CRITICAL, "")
