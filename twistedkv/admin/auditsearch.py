@@ -34,7 +34,7 @@ async def known_authors(
 
     if not wanted:
         return found
-    with suppress(KVError):  # etcd and earlier releases lack the method.
+    with suppress(KVError):  # etcd lacks the method.
         first = await ask(channel)
         found.update(first.authors)
         if not ask_others or len(found) == len(wanted):

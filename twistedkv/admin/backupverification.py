@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from twistedkv.admin.facts import NO_DIAGNOSIS, Finding, MemberFacts, Severity, names_of
+from twistedkv.admin.facts import Finding, MemberFacts, Severity, names_of
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.fanout import ask_all
@@ -115,9 +115,8 @@ def _shipped_revision(member: MemberFacts) -> int:
 
 
 def _refused(member: MemberFacts, error: KVError) -> Finding:
-    reason, advice = error.text, "Run this again"
-    if error.code is Code.UNIMPLEMENTED:
-        reason, advice = NO_DIAGNOSIS, "Upgrade the member"
-    elif error.code is Code.PERMISSION_DENIED or error.text == UserEmptyError.text:
+    advice = "Run this again"
+    if error.code is Code.PERMISSION_DENIED or error.text == UserEmptyError.text:
         advice = "Run this as a user with the role root"
-    return Finding(Severity.WARNING, f"no restore was tested on {member.label}: {reason}", f"{advice}, or {_VERIFY}")
+    text = f"no restore was tested on {member.label}: {error.text}"
+    return Finding(Severity.WARNING, text, f"{advice}, or {_VERIFY}")

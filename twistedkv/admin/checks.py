@@ -28,7 +28,7 @@ from twistedkv.admin.quotas import HIGH, QuotaKind
 from twistedkv.admin.slowmembers import check_cpu, check_packet_loss
 from twistedkv.admin.space import advice_for_alarm, check_space
 from twistedkv.admin.stuck import check_stuck
-from twistedkv.admin.workloads import check_workload_cas, has_workload_option
+from twistedkv.admin.workloads import check_workload_cas
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
 from twistedkv.config.joining import REPLICA_SUFFIX
 from twistedkv.errors import MEMBER_WAITS
@@ -365,7 +365,7 @@ def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
         soonest = min([soonest, *facts.clients.values()])
         unseen = names_of(member for member in facts.members if _has_unseen_certificates(member))
         exception = f", except perhaps some of {unseen}, which could not be read" if unseen else ""
-        others = " except the workloads' CAs" if any(map(has_workload_option, facts.members)) else ""
+        others = " except the workloads' CAs" if any(member.workload_ca_file for member in facts.members) else ""
         yield Finding(Severity.OK, f"all certificates{others} are valid until {soonest:%Y-%m-%d}{exception}")
     plain = [
         member.label

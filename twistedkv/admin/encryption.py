@@ -15,7 +15,7 @@ _SAME_FILE: Final = (
 def check_keys(facts: ClusterFacts) -> Iterator[Finding]:
     """Compare the IDs of the members' encryption keys.
 
-    For an earlier release, it is only known whether it has a key.
+    For a member that has failed the inspection, it is only known whether it has a key.
     """
     asked = [member for member in facts.members if member.was_inspected]
     encrypted = [member for member in asked if _is_encrypted(member)]

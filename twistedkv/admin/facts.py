@@ -149,16 +149,14 @@ class MemberFacts:
 
     @property
     def workload_ca_file(self) -> str | None:
-        """The member's ``--workload-ca-file``; empty if it has none, and None if its metrics do not say, as in 1.4."""
+        """The member's ``--workload-ca-file``; empty if it has none, and None if its metrics do not say."""
         return next((sample.labels.get("file", "") for sample in self.metrics.samples(WORKLOAD_FILE_USABLE)), None)
 
     @property
     def release(self) -> str:
-        """The member's program and version, such as "twistedkv 0.2.0", or only the version of its etcd API."""
+        """The member's program and version, such as "twistedkv 1.5.0", or only the version of its etcd API."""
         for build in self.metrics.samples("twistedkv_build_info"):
             return f"twistedkv {build.labels.get('version', '')}"
-        if self.metrics.samples(CERTIFICATE_ENDS):
-            return "twistedkv 0.1.0"  # That release does not report its version.
         version = self.status.version if self.status is not None else ""
         return f"etcd {version}" if self.metrics.samples("go_info") else version
 
@@ -175,7 +173,7 @@ class ClusterFacts:
     standbys: Mapping[Endpoint, str] = field(default_factory=dict)  # The state of each standby.
     # The user's other endpoints that fail, each with the reason.
     unreachable: Mapping[Endpoint, str] = field(default_factory=dict)
-    # The report is empty if the members' release has no quotas.
+    # The report is empty if the members run etcd.
     quotas: QuotaReport = field(default_factory=QuotaReport)
     quotas_error: str = ""  # The reason why the quotas are unknown.
     # The expiry times of the clients' certificates, by description.

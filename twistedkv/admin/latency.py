@@ -143,7 +143,7 @@ def _check_writes(
     for member, _ in with_status(facts):
         if member.metrics.get(f"{histogram}_count", 0) < _MIN_WRITES:
             continue
-        # This is None for etcd and releases before 1.3, and 0 for an idle member, whose disk may have recovered.
+        # This is None for etcd, and 0 for an idle member, whose disk may have recovered.
         recent_s = member.metrics.get(f"twistedkv_disk_{name}_recent_seconds", None)
         p99_s = recent_s or member.metrics.quantile_s(histogram, 0.99) or 0.0
         period = "in the last minute" if recent_s else "since the start"

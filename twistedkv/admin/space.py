@@ -21,7 +21,7 @@ THRESHOLD: Final = "twistedkv_auto_compaction_threshold"
 
 
 def quota_used_bytes(member: MemberFacts, status: pb.StatusResponse) -> int:
-    """How much of a database counts against its quota. In etcd and in releases before 1.2, all of it does."""
+    """How much of a database counts against its quota. In etcd, all of it does."""
     return int(member.metrics.get("twistedkv_database_quota_used_bytes", status.dbSize))
 
 
@@ -59,7 +59,7 @@ def _advice_to_make_room(member: MemberFacts, status: pb.StatusResponse, facts: 
     )
     if needed_bytes < _FULL * _quota_bytes(member, status):
         return "Run `tkv defrag --cluster`, which frees enough space and deletes nothing"
-    threshold = member.metrics.get(THRESHOLD, None)  # etcd and releases before 1.3 lack the option.
+    threshold = member.metrics.get(THRESHOLD, None)  # etcd lacks the option.
     if threshold:
         return "Its history is compacted automatically. If this remains, increase --quota-backend-bytes, or delete keys"
     advice = "Increase --quota-backend-bytes"

@@ -11,28 +11,17 @@ _DUES: Final = "twistedkv_workload_ca_overdue_timestamp_seconds"
 _UPDATE: Final = "Update the file from the platform, and keep it current: see tkv help certificates workload"
 
 
-def has_workload_option(member: MemberFacts) -> bool | None:
-    """Whether a member has ``--workload-ca-file``; None if that is unknown."""
-    if member.workload_ca_file is not None:
-        return bool(member.workload_ca_file)
-    # Release 1.4 lists its options, unless they are in the file of `tkv setup`.
-    if member.inspection is None or any(each.startswith("--config-file") for each in member.inspection.common_options):
-        return None
-    return "--workload-ca-file" in member.inspection.common_options
-
-
 def check_workload_cas(facts: ClusterFacts) -> Iterator[Finding]:
     """Name the members that refuse workloads, or soon will."""
-    having = [member for member in facts.members if has_workload_option(member)]
-    lacking = [member for member in facts.members if has_workload_option(member) is False]
+    having = [member for member in facts.members if member.workload_ca_file]
+    lacking = [member for member in facts.members if member.workload_ca_file == ""]
     if having and lacking:
         text = f"workloads cannot connect to {names_of(lacking)}: --workload-ca-file is set only on {names_of(having)}"
         yield Finding(Severity.WARNING, text, "Start all members with that option")
-    checked = [member for member in having if member.workload_ca_file]
-    findings = [finding for member in checked for finding in _check_file(member, facts.now.timestamp())]
+    findings = [finding for member in having for finding in _check_file(member, facts.now.timestamp())]
     yield from findings
-    if checked and not findings:
-        yield Finding(Severity.OK, f"the workloads' CAs are valid{only_on(checked, facts)}")
+    if having and not findings:
+        yield Finding(Severity.OK, f"the workloads' CAs are valid{only_on(having, facts)}")
 
 
 def _check_file(member: MemberFacts, now_s: float) -> Iterator[Finding]:

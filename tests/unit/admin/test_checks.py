@@ -236,10 +236,10 @@ class CheckTests(SynchronousTestCase):
     def test_release_of_each_member_is_named(self) -> None:
         """The finding names each member's program and release, although all report the same version of etcd's API."""
         ours = probe_of({'twistedkv_build_info{python="3.11.2",version="0.2.0"}': 1.0})
-        first = probe_of({'twistedkv_certificate_expiration_timestamp_seconds{type="client"}': 9.0})
+        first = probe_of({'twistedkv_build_info{python="3.11.2",version="0.1.1"}': 1.0})
         etcds = probe_of({'go_info{version="go1.24"}': 1.0})
         text = self.found_one(member(1, ours), member(2, first), member(3, etcds))
-        self.assertIn("releases: m1 twistedkv 0.2.0, m2 twistedkv 0.1.0, m3 etcd 3.5.33", text)
+        self.assertIn("releases: m1 twistedkv 0.2.0, m2 twistedkv 0.1.1, m3 etcd 3.5.33", text)
         for third, advice in ((etcds, "help from-etcd"), (first, "help upgrading")):
             findings = run_checks(ClusterFacts(_NOW, [member(1, ours), member(2, first), member(3, third)]))
             self.assertIn(advice, next(each.advice for each in findings if "releases" in each.text))
@@ -286,7 +286,7 @@ class CheckTests(SynchronousTestCase):
         self.assertNotIn("tkv compaction", advice)
 
     def test_small_volume(self) -> None:
-        """Earlier releases and database servers report a size of 0."""
+        """Database servers report a size of 0."""
         quota = probe_of({"etcd_server_quota_backend_bytes": 2 << 30})
         members = [
             replace(member(number, quota), inspection=InspectResponse(volume_bytes=size_gib << 30))

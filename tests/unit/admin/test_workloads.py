@@ -16,7 +16,6 @@ from twistedkv.admin.facts import CERTIFICATE_ENDS, ClusterFacts, Finding, Membe
 from twistedkv.admin.probe import MetricsResponse, ScrapedMetrics
 from twistedkv.admin.workloads import check_workload_cas
 from twistedkv.app.pki.files.expiry import CertificateDates
-from twistedkv.pb.diagnosis_pb2 import InspectResponse
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import RELOAD_INTERVAL_S, ServerContext
 
@@ -31,11 +30,6 @@ def _ca(life: timedelta, left: timedelta, domain: str = "example.org") -> bytes:
     return PlatformCA.create(uris=[f"spiffe://{domain}"] if domain else [], age=life - left, left=left).pem
 
 
-def _earlier(number: int, *options: str) -> MemberFacts:
-    """A member of release 1.4, which has no metrics of the workloads' CAs."""
-    return replace(member(number), inspection=InspectResponse(common_options=options))
-
-
 def _findings(*members: MemberFacts) -> list[Finding]:
     return list(check_workload_cas(ClusterFacts(datetime.now(UTC), members)))
 
@@ -45,7 +39,7 @@ def _levels(*members: MemberFacts) -> list[Severity]:
 
 
 def _alerts(facts: MemberFacts) -> bool:
-    """Whether KVCertificateExpires fires, whose rule is the same as in release 1.4."""
+    """Whether KVCertificateExpires fires."""
     return any(sample.value - _now_s() < 14 * 86400 for sample in facts.metrics.samples(CERTIFICATE_ENDS))
 
 
@@ -112,17 +106,15 @@ class WorkloadCATests(SynchronousTestCase):
             self.assertIn(" m2 ", finding.text)
 
     def test_member_without_the_option(self) -> None:
-        """It is named only if another member has the option. Either may be of release 1.4."""
-        for lacking in (self.member(2), _earlier(2)):
-            self.assertEqual(_findings(self.member(1), lacking), [])
-            for having in (self.member(1, _ca(DAY, DAY)), _earlier(1, "--workload-ca-file")):
-                finding = _findings(having, lacking)[0]
-                self.assertEqual(finding.level, Severity.WARNING)
-                self.assertRegex(finding.text, "m2.*m1")
+        """It is named only if another member has the option."""
+        lacking = self.member(2)
+        self.assertEqual(_findings(self.member(1), lacking), [])
+        finding = _findings(self.member(1, _ca(DAY, DAY)), lacking)[0]
+        self.assertEqual(finding.level, Severity.WARNING)
+        self.assertRegex(finding.text, "m2.*m1")
 
     def test_unknown_members(self) -> None:
-        """Nothing is claimed about a member that does not report its file, or its options."""
-        for other in (_earlier(2, "--workload-ca-file"), _earlier(2, "--config-file=a"), MemberFacts("m2", 2)):
-            (finding,) = _findings(self.member(1, _ca(DAY, DAY)), other)
-            self.assertEqual(finding.level, Severity.OK)
-            self.assertTrue(finding.text.endswith(" m1"))
+        """Nothing is claimed about a member that does not report its file."""
+        (finding,) = _findings(self.member(1, _ca(DAY, DAY)), MemberFacts("m2", 2))
+        self.assertEqual(finding.level, Severity.OK)
+        self.assertTrue(finding.text.endswith(" m1"))

@@ -203,11 +203,6 @@ async def check_confirmations(channel: Channel, confirmations: Sequence[pb.Confi
     Raises:
         CommandError: one of them may still serve the revoked clients.
     """
-    if not confirmations:
-        raise CommandError(
-            "the revocation is recorded, but this member runs an earlier release, which does not ask for confirmations",
-            hint="run the command again with the endpoint of an upgraded member",
-        )
     unconfirmed = []
     for reply in confirmations:
         if reply.outcome == pb.Confirmation.CONFIRMED:

@@ -50,8 +50,7 @@ async def join_instructions(channel: Channel, name: str) -> JoinInstructions:
         member = await channel.unary(methods.INSPECT, InspectRequest(skips_links=True))
     except KVError:  # etcd does not have this call.
         return JoinInstructions()
-    # An earlier release does not report `common_options`.
-    options = list(member.common_options) or (["--encryption-key-file"] if member.key else [])
+    options = member.common_options
     if not options:
         return JoinInstructions()
     if f"--config-file={layout.CONFIG_FILE}" in options:

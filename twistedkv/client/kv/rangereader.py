@@ -127,7 +127,7 @@ class RangeReader:
         except RateLimitedError:
             return  # The next Range request waits for the rate limit.
         except KVError as error:
-            # Release 1.2 refuses a part if large values follow small ones.
+            # A member that runs out of memory while it reads a part refuses it. Smaller pages may still fit.
             self._can_stream = error.code != Code.UNIMPLEMENTED and not exceeds_memory(error)
             if self._can_stream and not is_transient(error) and not self._channel.refused(error):
                 raise

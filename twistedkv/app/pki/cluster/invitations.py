@@ -13,7 +13,6 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
-from twisted.logger import Logger
 
 from twistedkv.app.pki.cluster.peers import CertificatePeers
 from twistedkv.app.pki.cluster.reconciler import CertificateReconciler
@@ -42,8 +41,6 @@ _MAX_NAME_BYTES: Final = 64  # RFC 5280, ub-common-name
 _PUBLIC_KEY_BYTES: Final = 32  # The size of an Ed25519 public key.
 _MAX_ENDPOINTS: Final = 3  # The maximum number of endpoints in a token.
 _USED: Final = "this invitation was already used; ask for a new one"
-
-_log = Logger()
 
 
 class InvitationIssuer:
@@ -154,7 +151,7 @@ class InvitationIssuer:
             raise refusal(_USED)
         self._check_not_revoked(key_ids)
         if is_member:
-            self._check_encryption_key(request, invitation.name)
+            self._check_encryption_key(request)
 
         # Signing comes first, so that an invalid request does not use the invitation up.
         certificates = self._for_member(keys, request) if is_member else [self._for_user(keys[0], invitation.name)]
@@ -187,7 +184,7 @@ class InvitationIssuer:
         if not self._registry.revoked.isdisjoint(key_ids):
             raise refusal(_USED)
 
-    def _check_encryption_key(self, request: pb.RedeemRequest, name: str) -> None:
+    def _check_encryption_key(self, request: pb.RedeemRequest) -> None:
         """Refuse a new member that lacks the current encryption key.
 
         The current key may be any of the new member's keys, because during a rotation it need not be the first.
@@ -195,9 +192,7 @@ class InvitationIssuer:
         if self._keyring is None:
             return
         key, theirs = self._keyring.current, request.encryption_keys.split()
-        if not request.HasField("encryption_keys"):
-            _log.warn("{name} runs an earlier release; check with `tkv doctor` that it encrypts its data", name=name)
-        elif key not in theirs:
+        if key not in theirs:
             raise refusal(f"{lacks_key(key, theirs)}; the invitation is still valid")
 
     def _for_user(self, key: CertificatePublicKeyTypes, name: str) -> x509.Certificate:

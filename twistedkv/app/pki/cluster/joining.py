@@ -173,8 +173,8 @@ async def _redeem(invitation: Invitation, request: RedeemRequest, config: Config
             # The member could be waiting for the learner slot that it occupies itself.
             if invitation.member and isinstance(error, TooManyLearnersError):
                 raise BootstrapError(
-                    f"cannot join: this invitation is for the member {invitation.member:x}. Either it was removed, or "
-                    "the cluster runs an earlier release, which needs the --address that `tkv member list` shows for it"
+                    f"cannot join: this invitation is for the member {invitation.member:x}, which was removed; "
+                    "ask for a new invitation"
                 ) from error
             if last_error.is_new(error):
                 _log.info("waiting to join: {reason}", reason=_REASONS_TO_WAIT[type(error)])

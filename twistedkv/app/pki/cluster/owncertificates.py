@@ -208,7 +208,7 @@ class ProgressReporter:
             keys=[id_of(certificate) for certificate in self.files.certificates()],
             connected=self._connected_by_old(newest) if authority.stage == CLIENTS else (),
             go_programs=go_programs(self.registry, self.member_id, self.go_clients()),
-            sends_cross_certificates=True,
+            sends_cross_certificates=True,  # Members of 1.5.0 wait for this.
         )
 
     def _connected_by_old(self, newest: x509.Certificate) -> list[str]:

@@ -159,7 +159,7 @@ def links_of(authority: Authority) -> list[CrossCertificate]:
 def cross_signing(authority: Authority, keys: Sequence[Key]) -> list[Record]:
     """The change with which the old CA cross-signs the new one; empty if it has done so, or cannot.
 
-    It is a change of its own, because a member without the old key or of an earlier release may create the new CA.
+    It is a change of its own, because a member without the old key may create the new CA.
     """
     if authority.stage == STEADY:
         return []
@@ -206,7 +206,7 @@ def with_restarts(registry: CertificateRegistry, members: Sequence[MemberInfo], 
     return record
 
 
-def notes_on_old_programs(registry: CertificateRegistry, members: Sequence[MemberInfo], now: datetime) -> list[str]:
+def notes_on_old_programs(registry: CertificateRegistry, now: datetime) -> list[str]:
     """Sentences that say for how long programs that trust only a replaced CA can connect, or why they cannot."""
     authority = registry.authority
     if authority.stage == TRUSTING:  # The old CA may be about to cross-sign.
@@ -217,12 +217,7 @@ def notes_on_old_programs(registry: CertificateRegistry, members: Sequence[Membe
         f"can verify the members until {old.until:%Y-%m-%d}; restart them before then."
         for old in expiries
     ]
-    if expiries:
-        notes += [
-            f"They cannot verify {name_of(member)} until it is upgraded, because it runs an earlier release."
-            for member in _of_earlier_releases(registry, members)
-        ]
-    elif authority.stage != STEADY:
+    if not expiries and authority.stage != STEADY:
         notes.append(
             "The old CA cannot cross-sign the new one, because it is from an earlier release or about to expire. "
             "Restart each program that reads its CA file only once, after `tkv certs renew`."
@@ -241,17 +236,10 @@ def _predecessors(authority: x509.Certificate, links: Sequence[CrossCertificate]
     ]
 
 
-def _of_earlier_releases(registry: CertificateRegistry, members: Sequence[MemberInfo]) -> list[MemberInfo]:
-    """The members that follow the registry, but send no cross-certificates."""
-    following = [member for member in members if registry.has_reported(member.id)]
-    return [member for member in following if not registry.progress(member.id).sends_cross_certificates]
-
-
 def _to_restart(registry: CertificateRegistry, members: Sequence[MemberInfo], now: datetime) -> list[Issued]:
     """The certificates of the Go programs that may be unable to verify a member with a certificate from the new CA."""
     authority = registry.authority
-    is_cross_signed = bool(trust_expiries(authorities_of(authority)[-1], links_of(authority), now))
-    if is_cross_signed and not _of_earlier_releases(registry, members):
+    if trust_expiries(authorities_of(authority)[-1], links_of(authority), now):
         return []
     seen = {key for member in members for key in registry.progress(member.id).go_programs}
     found = [registry.issued(key) for key in seen.difference(authority.restarted)]

@@ -173,7 +173,7 @@ class CertificateService:
             awaited = waiting_for(self.registry, self.membership.listed(), self.certificate_peers.connected(), reached)
             response.authority.CopyFrom(self.registry.authority)
             response.waiting_for.extend(awaited)
-            response.notes.extend(notes_on_old_programs(self.registry, self.membership.listed(), reached))
+            response.notes.extend(notes_on_old_programs(self.registry, reached))
             response.outsiders.extend(name_of(member) for member in self.certificate_peers.outsiders())
         else:
             response.authority.certificates.extend(ca.public_bytes(DER) for ca in self.trust.authorities())

@@ -9,7 +9,6 @@ from tests.simulation.machines.tls import shake_hands, without_date_checks
 from tests.support.members.reconcilers import ReconcilerCase
 from tests.support.security.pki import limit_path_length
 from tests.support.selection import slow
-from twistedkv.app.pki.cluster.owncertificates import ProgressReporter
 from twistedkv.app.pki.cluster.records import id_of
 from twistedkv.app.pki.files import crosssigning
 from twistedkv.app.pki.files.directory import CertificateFiles, read_chain
@@ -271,22 +270,4 @@ class RestartTests(RotationCase):
         limit_path_length(self.ca, 0)
         self.begin_with_program()
         self.answer("Revoke", pb.RevokeRequest(name="shop"))
-        self.assertEqual(self.awaited(), [])
-
-    @slow
-    def test_member_of_an_earlier_release(self) -> None:
-        """The program is waited for until all members send cross-certificates."""
-        current, earlier_releases = ProgressReporter._progress, {3}
-
-        def progress(reporter: ProgressReporter, authority: pb.Authority) -> pb.Progress:
-            made = current(reporter, authority)
-            made.sends_cross_certificates = made.member not in earlier_releases
-            return made
-
-        self.patch(ProgressReporter, "_progress", progress)
-        self.begin_with_program()
-        self.renewed(self.shop)
-        self.assertEqual(self.awaited(), ["shop"])
-        self.assertIn("m3", self.status().notes[-1])
-        earlier_releases.clear()
         self.assertEqual(self.awaited(), [])
