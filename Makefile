@@ -236,7 +236,7 @@ bench-storages: .venv/.dev
 	$(HEADLINE) --tables=storages --seconds=2 --pairs=3 --baseline=kine
 
 bench-release: .venv/.dev etcd
-	$(PY) -m tests.support.released.program
+	$(PY) -m tests.support.released.program $(BASELINE)
 	$(HEADLINE) --tables=storages --seconds=2 --baseline=$(BASELINE)
 	$(HEADLINE) --tables=follower --baseline=$(BASELINE)
 

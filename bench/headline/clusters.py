@@ -21,7 +21,7 @@ from bench.headline.generators import KEY, VALUE, LoadFailed
 from bench.kine import KineProcess
 from tests import ROOT
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.released.program import PROCESSES
+from tests.support.released.program import PREVIOUS, EarlierProcess
 from tests.support.security.pki import ensure_certificates
 from tests.support.servers.faults.network import Machine
 from tests.support.servers.launchers.cluster import ClusterOfProcesses
@@ -81,7 +81,7 @@ SERVERS: Final = {
         Server("shipping", TwistedkvProcess, (_shipping,)),
         Server("compiled", CompiledProcess),
         KINE,
-        *(Server(release, kind) for release, kind in PROCESSES.items()),
+        Server(PREVIOUS, EarlierProcess),
     )
 }
 

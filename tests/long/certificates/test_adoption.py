@@ -6,12 +6,12 @@ from pathlib import Path
 
 from tests.long.certificates.managedcase import ManagedCase, Member
 from tests.support.etcd import REFERENCE, V3_7, etcd_binary
-from tests.support.released.program import Release011Process
+from tests.support.released.program import EarlierProcess
 from tests.support.servers.launchers.cluster import start_together, until
 from tests.support.servers.launchers.processes import HANG_S, EtcdProcess, TLSFiles
 
 
-class EarlierMember(Member, Release011Process):
+class EarlierMember(Member, EarlierProcess):
     """A member that runs an earlier release until it is upgraded."""
 
 
@@ -52,18 +52,17 @@ class AdoptionTests(EtcdCase):
         files = ("--cacert=ca/ca.crt", "--cert=ca/client.crt", "--key=ca/client.key")
         return self.run_command("certs", "adopt", "ca", endpoint, *files, status=status).stderr
 
-    def test_after_an_upgrade(self) -> None:
-        """The command works when the last member was upgraded, and the cluster then outlives its first certificates."""
+    def test_during_an_upgrade(self) -> None:
+        """The command works in the middle of an upgrade, and the cluster then outlives its first certificates."""
         self._set_up_by_hand("abc", EarlierMember)
         self.ask(self.authority, "put", "key", "from the earlier release")
         self.fake_the_clock()
-        for member in self.members:
-            self.assertRegex(self._adopt(status=1), "release")
-            self.assertFalse(any((each.pki / "ca.key").exists() for each in self.members))
-            assert isinstance(member, EarlierMember)
-            member.upgrade()
+        first, *others = (each for each in self.members if isinstance(each, EarlierMember))
+        first.upgrade()
         self._adopt()
         until("all have the key", lambda: all((each.pki / "ca.key").exists() for each in self.members))
+        for member in others:
+            member.upgrade()
         self.set_day(300)
         self.ask(self.authority, "certs", "renew")
         self.set_day(400)

@@ -8,7 +8,6 @@ from random import Random
 from tests.long import scaled
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.load.chaos import OPTIONS, Chaos
-from tests.support.released.program import EarlierProcess, Release011Process
 from tests.support.servers.cases.replicas import ReplicaCase
 from tests.support.servers.faults.tcpproxy import Fate, Network
 from tests.support.servers.launchers.cluster import Make, until
@@ -144,14 +143,6 @@ class OtherClusterTests(ReplicaCase, CommandCase):
     def test_etcd_3_7(self) -> None:
         """See :meth:`check_replica_of`."""
         self.check_replica_of(Etcd37Process)
-
-    def test_first_release(self) -> None:
-        """See :meth:`check_replica_of`."""
-        self.check_replica_of(EarlierProcess)
-
-    def test_second_release(self) -> None:
-        """See :meth:`check_replica_of`."""
-        self.check_replica_of(Release011Process)
 
     def test_two_replicas_of_etcd(self) -> None:
         """The second replica learns from a snapshot of etcd that the first is one. etcd stops asking our leader to

@@ -1,32 +1,19 @@
-"""A cluster of an earlier release is upgraded to this one under load."""
+"""A cluster of the previous release is upgraded to this one under load."""
 
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.load.observers import WatchObserver
 from tests.support.load.writing import Writer, missing
 from tests.support.released.make import put_v2, request_v2
-from tests.support.released.program import (
-    EarlierProcess,
-    Release011Process,
-    Release0150Process,
-    Release080Process,
-    Release100Process,
-    Release110Process,
-    Release120Process,
-    Release130Process,
-    Release140Process,
-    Release150Process,
-)
+from tests.support.released.program import EarlierProcess
 from tests.support.servers.launchers.processes import HANG_S, ServerProcess
 from twistedkv import __version__
 
 
 class UpgradeTests(CommandCase):
-    earlier = EarlierProcess
-
     def test_one_member_after_the_other(self) -> None:
         """No acknowledged write is lost, a watch receives every change once and in order, keys of the v2 API remain,
         and the members have equal data, whatever releases they run."""
-        cluster = self.cluster_of(*[self.earlier] * 3)
+        cluster = self.cluster_of(*[EarlierProcess] * 3)
         cluster.start()
         members = cluster.members
         watcher = WatchObserver("watcher", members)
@@ -56,9 +43,29 @@ class UpgradeTests(CommandCase):
             self.assertEqual(missing([writer], member, b"w"), [], member.name)
         watcher.wait_for(max(writer.acknowledged.values()), HANG_S)
 
+    def test_rollback(self) -> None:
+        """One member after the other goes back to the earlier release with its data, and no write is lost."""
+        cluster = self.cluster_of(*[EarlierProcess] * 3)
+        members = [each for each in cluster.members if isinstance(each, EarlierProcess)]
+        for member in members:
+            member.is_upgraded = True
+        cluster.start()
+        writer = Writer(lambda: [each for each in members if each.running], b"w", pause_s=0.02)
+        writer.start()
+        self.addCleanup(writer.finish)
+        for member in members:
+            member.stop()
+            member.is_upgraded = False
+            member.start()
+            cluster.wait_until_equal()
+        writer.finish()
+        self.assertNotEqual(writer.acknowledged, {})
+        for member in members:
+            self.assertEqual(missing([writer], member, b"w"), [], member.name)
+
     def test_the_way_back(self) -> None:
         """After the upgrade, a new member of the earlier release can take the place of one, and gets all data."""
-        cluster = self.cluster_of(*[self.earlier] * 3, options=["--strict-reconfig-check=false"])
+        cluster = self.cluster_of(*[EarlierProcess] * 3, options=["--strict-reconfig-check=false"])
         cluster.start()
         founders = [each for each in cluster.members if isinstance(each, EarlierProcess)]
         for member in founders:
@@ -68,7 +75,7 @@ class UpgradeTests(CommandCase):
         old = founders[-1]
         cluster.ctl("member", "remove", f"{cluster.id_of(old):x}", members=founders[:1])
         old.wait_for_end()
-        new = cluster.add(self.earlier)
+        new = cluster.add(EarlierProcess)
         new.start()
         cluster.wait_until_equal()
         self.server = new
@@ -77,39 +84,3 @@ class UpgradeTests(CommandCase):
     def v2_keys(self, member: ServerProcess) -> dict[str, str]:
         """All keys of the v2 API, after everything that was acknowledged."""
         return {node["key"]: node["value"] for node in request_v2(member, "?quorum=true")["node"]["nodes"]}
-
-
-class Release011UpgradeTests(UpgradeTests):
-    earlier = Release011Process
-
-
-class Release080UpgradeTests(UpgradeTests):
-    earlier = Release080Process
-
-
-class Release0150UpgradeTests(UpgradeTests):
-    earlier = Release0150Process
-
-
-class Release100UpgradeTests(UpgradeTests):
-    earlier = Release100Process
-
-
-class Release110UpgradeTests(UpgradeTests):
-    earlier = Release110Process
-
-
-class Release120UpgradeTests(UpgradeTests):
-    earlier = Release120Process
-
-
-class Release130UpgradeTests(UpgradeTests):
-    earlier = Release130Process
-
-
-class Release140UpgradeTests(UpgradeTests):
-    earlier = Release140Process
-
-
-class Release150UpgradeTests(UpgradeTests):
-    earlier = Release150Process

@@ -202,10 +202,10 @@ class CounterTests(ClusterCase):
 
 
 class MixedCounterTests(CounterTests):
-    """One of the agents runs release 1.2."""
+    """One of the agents runs the previous release."""
 
     def launch(self, port, arguments, environment, log) -> subprocess.Popen[bytes]:
         if port != min(self.relays):
             return super().launch(port, arguments, environment, log)
         streams = (subprocess.DEVNULL, log.fileno(), log.fileno())
-        return EarlierTkv("1.2.0").start(arguments, environment, self.directory, streams)
+        return EarlierTkv().start(arguments, environment, self.directory, streams)

@@ -17,18 +17,7 @@ from urllib.request import urlopen
 from tests.long.certificates.managedcase import ManagedCase, Member, files_in
 from tests.support.clients.programs import TWISTEDKVCTL, Program, run
 from tests.support.released.make import CheckedClient, fill_database, fill_log, put_v2, request_v2, saved_keys
-from tests.support.released.program import (
-    EarlierProcess,
-    EarlierTkv,
-    Release0150Process,
-    Release080Process,
-    Release100Process,
-    Release110Process,
-    Release120Process,
-    Release130Process,
-    Release140Process,
-    Release150Process,
-)
+from tests.support.released.program import EarlierProcess, EarlierTkv
 from tests.support.security.encryption import OLD, write_keys
 from tests.support.security.platforms import WEB, PlatformCA
 from tests.support.servers.launchers.cluster import until
@@ -51,7 +40,7 @@ class Release080Tests(ManagedCase):
     """Begins with a running member of the earlier release that has data, and has authentication enabled. The users
     root, alice and thief have a certificate each."""
 
-    release = Release080Process.release
+    release = "0.8.0"
     is_encrypted = False
     has_trust_files = False
 
@@ -254,7 +243,7 @@ class EncryptedRelease080Tests(Release080Tests):
 
 
 class Release0150Tests(Release080Tests):
-    release = Release0150Process.release
+    release = "0.15.0"
     has_trust_files = True
 
 
@@ -265,7 +254,7 @@ class EncryptedRelease0150Tests(Release0150Tests):
 class Release100Tests(Release0150Tests):
     """The member also has quotas, and therefore feature level 4."""
 
-    release = Release100Process.release
+    release = "1.0.0"
 
     def setUp(self) -> None:
         super().setUp()
@@ -286,7 +275,7 @@ class EncryptedRelease100Tests(Release100Tests):
 class Release110Tests(Release100Tests):
     """The release also stores the position of its last compaction, and the services of Consul's clients."""
 
-    release = Release110Process.release
+    release = "1.1.0"
 
     def test_compaction_deletes_rows_that_the_earlier_release_kept(self) -> None:
         self.old.upgrade()
@@ -347,7 +336,7 @@ class EncryptedRelease110Tests(Release110Tests):
 class Release120Tests(Release110Tests):
     """The release's agents also store their nodes, the status of TTL checks, and flags, sessions and locks."""
 
-    release = Release120Process.release
+    release = "1.2.0"
 
     def test_keeps_the_node_of_a_dead_earlier_agent_until_it_returns(self) -> None:
         """Two instances share an address, have texts with line breaks, and keep the status of their TTL checks."""
@@ -410,10 +399,15 @@ class EncryptedRelease120Tests(Release120Tests):
     is_encrypted = True
 
 
-class Release130Tests(Release120Tests):
-    """The release's agents also store the capitals of their node's name, and the boot ID of each session."""
+class Release150Tests(Release120Tests):
+    """The release's agents also store the capitals of their node's name, and the boot ID of each session. The member
+    also has the user of a workload."""
 
-    release = Release130Process.release
+    release = "1.5.0"
+
+    def setUp(self):
+        super().setUp()
+        self.earlier_admin("user", "add", WEB, "--no-password", "--prefix=shop/", "--service=shop")
 
     def test_keeps_the_capitals_of_an_earlier_agents_node(self):
         with self.agent(EarlierTkv(self.release), "--node=WEB-01") as port:
@@ -429,20 +423,6 @@ class Release130Tests(Release120Tests):
         (pair,) = self.connect(self.old).ask(pb.RangeRequest(key=key)).kvs
         self.assertEqual(Session.of(StoredKey.of(pair)).boot_id, boot_id())
 
-
-class EncryptedRelease130Tests(Release130Tests):
-    is_encrypted = True
-
-
-class Release140Tests(Release130Tests):
-    """The member also has the user of a workload."""
-
-    release = Release140Process.release
-
-    def setUp(self):
-        super().setUp()
-        self.earlier_admin("user", "add", WEB, "--no-password", "--prefix=shop/", "--service=shop")
-
     def test_workload_keeps_its_permissions(self):
         platform, file = PlatformCA.create(), self.path("platform.crt")
         file.write_bytes(platform.pem)
@@ -453,14 +433,6 @@ class Release140Tests(Release130Tests):
         options += [f"--cert={web.certificate}", f"--key={web.key}"]
         self.assertEqual(self.run_command(*options, "put", "shop/a", "x").stdout, "OK\n")
         self.assertIn("permission denied", self.run_command(*options, "put", "bank/a", "x", status=1).stderr)
-
-
-class EncryptedRelease140Tests(Release140Tests):
-    is_encrypted = True
-
-
-class Release150Tests(Release140Tests):
-    release = Release150Process.release
 
 
 class EncryptedRelease150Tests(Release150Tests):

@@ -22,6 +22,7 @@ from bench.headline.tables import Column
 from tests import ROOT
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.etcd.clients import benchmark_binary
+from tests.support.released.program import PREVIOUS
 from tests.support.servers.faults.network import can_create_namespaces, run_in_new_network
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.processes import TwistedkvProcess
@@ -55,7 +56,7 @@ class HeadlineTests(SynchronousTestCase):
         for options, measured in (
             (["--pairs=1"], ["1", "1"]),
             (["--pairs=2"], ["2", "2"]),
-            (["--pairs=1", "--baseline=1.2.0"], ["1", "1"]),
+            (["--pairs=1", f"--baseline={PREVIOUS}"], ["1", "1"]),
         ):
             done = subprocess.run([*command, *options], cwd=ROOT, capture_output=True, text=True, check=False)
             self.assertEqual((done.returncode, re.findall(r"(?m)^pair (\d)", done.stderr)), (0, measured), done.stderr)
@@ -75,7 +76,7 @@ class HeadlineTests(SynchronousTestCase):
 
     def test_storages(self) -> None:
         """An earlier release and this code run each load, and the writes reach the database server."""
-        for name in ("1.3.0", "twistedkv"):
+        for name in (PREVIOUS, "twistedkv"):
             results = Storage("postgresql", ("--log-in-storage",)).run(SERVERS[name], 0.5)
             self.assertEqual(list(results), list(LOADS))
             self.assertGreater(min(written.database_cpu_us for written in results.values()), 0)

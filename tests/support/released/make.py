@@ -1,6 +1,6 @@
 """Creates the archives here: the data directory, or the PostgreSQL database, of a member that was killed during writes.
 
-Add the release to :mod:`tests.support.released.program`, run that, and then ``python -m
+Add the release to :mod:`tests.support.released.program`, and run ``python -m
 tests.support.released.make VERSION``. An archive is named after the release's commit. Some of the data is in the
 database and some only in the log, which the tests rely on.
 """
@@ -19,7 +19,7 @@ from urllib.request import Request, urlopen
 from google.protobuf.message import Message
 
 from tests.support.clients.v3 import TIMEOUT_S, CallResult, GrpcioClient
-from tests.support.released.program import COMMITS, EarlierProcess
+from tests.support.released.program import COMMITS, EarlierProcess, install
 from tests.support.servers.launchers.postgresql import Server, connect
 from tests.support.servers.launchers.processes import ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
@@ -125,6 +125,7 @@ def main(release: str, database: Server | None) -> None:
 
 
 if __name__ == "__main__":
+    install(sys.argv[1])
     main(sys.argv[1], None)
     postgresql = Server()
     try:

@@ -17,17 +17,19 @@ from tests.support.install.cache import build_once, cached
 from tests.support.servers.launchers.processes import TwistedkvProcess
 from tests.support.servers.launchers.warm import WarmProcess
 
-# The commit of each release that later releases are tested against.
+PREVIOUS: Final = "1.5.0"  # Mixed clusters, standbys, agents and benchmarks are tested only with this release.
+# The commit of that release, and one commit for each version of a stored format.
 COMMITS: Final = {
-    "0.1.0": "7b2782e",
-    "0.1.1": "ac89dbc",
-    "0.8.0": "27f6853e",
-    "0.15.0": "ac89e85f",
-    "1.0.0": "4d4a38c1",
-    "1.1.0": "ae6109bc",
-    "1.2.0": "367bc753",
-    "1.5.0": "3233a5e5",
+    "0.1.0": "7b2782e",  # Schema 2, and log 1.
+    "0.1.1": "ac89dbc",  # Schema 3, and the log in PostgreSQL.
+    "0.8.0": "27f6853e",  # Schema 6, changes in backups, encryption, and the certificate registry.
+    "0.15.0": "ac89e85f",  # Trust files in backups.
+    "1.0.0": "4d4a38c1",  # Quotas, and feature level 4.
+    "1.1.0": "ae6109bc",  # The position of the last compaction, and the definitions of Consul's services.
+    "1.2.0": "367bc753",  # Consul's nodes, flags, sessions and locks.
+    "1.5.0": "3233a5e5",  # Boot IDs of sessions, the capitals of nodes, and the users of workloads.
 }
+_ARCHIVED: Final = ("0.1.0", "0.1.1")  # The tests read the archives that these have written, and do not run them.
 _EXTRAS: Final = ("mysql", "postgres")  # pip only warns of one that a release lacks.
 _INSTALL_TIMEOUT_S: Final = 900
 
@@ -35,7 +37,7 @@ _INSTALL_TIMEOUT_S: Final = 900
 class EarlierProcess(TwistedkvProcess):
     """A member that runs an earlier release until :meth:`upgrade`."""
 
-    release = "0.1.0"
+    release = PREVIOUS
 
     def __init__(self, *arguments: Any, **settings: Any) -> None:
         super().__init__(*arguments, **settings)
@@ -61,68 +63,11 @@ class EarlierProcess(TwistedkvProcess):
         )
 
 
-class Release011Process(EarlierProcess):
-    """A member that runs 0.1.1 until :meth:`upgrade`."""
-
-    release = "0.1.1"
-
-
-class Release080Process(EarlierProcess):
-    """A member that runs 0.8.0 until :meth:`upgrade`. It has encryption, changes in backups, and revocations."""
-
-    release = "0.8.0"
-
-
-class Release0150Process(EarlierProcess):
-    """A member that runs 0.15.0 until :meth:`upgrade`. Its backups also have trust files."""
-
-    release = "0.15.0"
-
-
-class Release100Process(EarlierProcess):
-    """A member that runs 1.0.0 until :meth:`upgrade`. It also has quotas."""
-
-    release = "1.0.0"
-
-
-class Release110Process(EarlierProcess):
-    """A member that runs 1.1.0 until :meth:`upgrade`. Its database also has the position of the last compaction."""
-
-    release = "1.1.0"
-
-
-class Release120Process(EarlierProcess):
-    """A member that runs 1.2.0 until :meth:`upgrade`. Its agents also store nodes, flags, sessions and locks."""
-
-    release = "1.2.0"
-
-
-class Release130Process(EarlierProcess):
-    """A member that runs 1.3.0 until :meth:`upgrade`. Its agents also store boot IDs, and the capitals of nodes."""
-
-    release = "1.3.0"
-
-
-class Release140Process(EarlierProcess):
-    """A member that runs 1.4.0 until :meth:`upgrade`. Its users can also be workloads, named by their SPIFFE ID."""
-
-    release = "1.4.0"
-
-
-class Release150Process(EarlierProcess):
-    """A member that runs 1.5.0 until :meth:`upgrade`. It stores nothing that 1.4.0 does not."""
-
-    release = "1.5.0"
-
-
-PROCESSES: Final = {kind.release: kind for kind in (EarlierProcess, *EarlierProcess.__subclasses__())}
-
-
 @dataclass(frozen=True, slots=True)
 class EarlierTkv:
     """The ``tkv`` of an earlier release, for :func:`tests.support.clients.programs.run`."""
 
-    release: str
+    release: str = PREVIOUS
 
     def start(
         self, arguments: Sequence[str], environment: Mapping[str, str], directory: Path, streams: Sequence[int]
@@ -168,14 +113,14 @@ def _directory(release: str) -> Path:
     return cached(f"twistedkv-{COMMITS[release]}-{'-'.join(_EXTRAS)}-{sys.implementation.cache_tag}")
 
 
-def main() -> None:
-    """Install the releases that are missing."""
-    for release in COMMITS:
-        try:
-            build_once(_directory(release), partial(_install, release))
-        except (OSError, subprocess.SubprocessError) as error:
-            sys.exit(f"cannot install twistedkv {release}, which needs a clone with the whole history: {error}")
+def install(release: str) -> None:
+    """Install a release if it is missing, or exit with the reason why that is not possible."""
+    try:
+        build_once(_directory(release), partial(_install, release))
+    except (OSError, subprocess.SubprocessError) as error:
+        sys.exit(f"cannot install twistedkv {release}, which needs a clone with the whole history: {error}")
 
 
 if __name__ == "__main__":
-    main()
+    for each in sys.argv[1:] or [release for release in COMMITS if release not in _ARCHIVED]:
+        install(each)
