@@ -26,7 +26,7 @@ _INTRODUCTION: Final = """\
 [The Python client](../client.md), [Testing](../testing.md) and [Embedding](../embedding.md) introduce this API with
 examples. Import the names on this page from `twistedkv.client`, unless a heading says otherwise.
 
-The names on this page are the public API, and are [stable](../stability.md). So are `twistedkv.__version__`, the exceptions
+The names on this page are the [stable](../stability.md) public API. So are `twistedkv.__version__`, the exceptions
 in `twistedkv.errors`, the constants and messages that `Client.call` accepts, the pytest fixtures, and the
 [storage plugin interface](../plugins.md). Everything else is internal, and may change in any release.
 
