@@ -15,7 +15,7 @@ from tests import ROOT
 
 _HERE = {"python": "this one"}
 _ELSEWHERE = {"python": "another one"}
-# What sum(range(n)) costs in an optimised Python 3.11:
+# What sum(range(n)) costs in an optimised Python, roughly:
 _INSTRUCTIONS_PER_CALL = 800
 _INSTRUCTIONS_PER_NUMBER = 58
 

@@ -19,8 +19,7 @@ from twistedkv.scheduling.periodic import PeriodicCall
 
 MAX_PAUSE_S: Final = 0.01  # After a longer collection, its survivors are frozen.
 CHECK_INTERVAL_S: Final = 3600.0  # Scanning all objects can take longer than a reactor turn should, so it must be rare.
-# These are the defaults of Python 3.11: all unfrozen objects are scanned after 70,000 new ones. With the defaults of
-# later versions, that takes 200,000.
+# All unfrozen objects are scanned after 70,000 new ones. With Python's default of 200,000, the pauses are longer.
 THRESHOLDS: Final = (700, 10, 10)
 
 
