@@ -80,7 +80,7 @@ class VotelessLog(ObservedLog):
 class CarelessLog(ObservedLog):
     """Takes a damaged last record for a torn one."""
 
-    def _recover(self, skip_damaged_end: bool, data_after: int) -> RecoveredLog:
+    def _recover(self, skip_corrupt_end: bool, data_after: int) -> RecoveredLog:
         return super()._recover(True, data_after)
 
 

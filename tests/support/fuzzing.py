@@ -51,7 +51,7 @@ from twistedkv.raft.messages import Message as RaftMessage
 from twistedkv.raft.messages import Snapshot as RaftSnapshot
 from twistedkv.raft.wire import EntryEncoder, encode_message
 from twistedkv.scheduling.slices import at_once
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import SnapshotCorruptError
 from twistedkv.server.etcdfiles.reader import SnapshotReader
 from twistedkv.storage.wal.format import (
     APPEND,
@@ -305,7 +305,7 @@ def _read_wal(data: bytes) -> None:
 
 
 def _read_snapshot(data: bytes) -> None:
-    with suppress(SnapshotDamagedError):
+    with suppress(SnapshotCorruptError):
         at_once(SnapshotReader(data, META, b"").examine())
 
 

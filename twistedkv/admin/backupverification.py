@@ -13,7 +13,7 @@ from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.fanout import ask_all
 from twistedkv.errors import Code, KVError, UserEmptyError
-from twistedkv.pb.diagnosis_pb2 import Rehearsal, RehearseRequest, RehearseResponse
+from twistedkv.pb.diagnosis_pb2 import BackupVerification, RehearseRequest, RehearseResponse
 from twistedkv.text.ages import age_text
 
 VERIFY_WAIT_S: Final = 30.0  # The time to wait for a result, for callers that do not want to wait for a large store.
@@ -89,11 +89,11 @@ def _last_result(member: MemberFacts, response: RehearseResponse, backup: str) -
     name, last = member.label, response.last
     when = f" {age_text(response.age_seconds)} ago" if response.age_seconds else ""
     again = ". doctor --production tests it again" if when else ""
-    if last.outcome == Rehearsal.FAILED:
+    if last.outcome == BackupVerification.FAILED:
         text = f"{name} failed to restore {backup}{when}: {last.reason}"
         advice = "Until this is repaired, keep a copy of the data elsewhere: `tkv snapshot save FILE`"
         return Finding(Severity.PROBLEM, text, advice + again)
-    if last.outcome != Rehearsal.RESTORED:
+    if last.outcome != BackupVerification.RESTORED:
         text = f"{name} could not test a restore of {backup}{when}: {last.reason}"
         return Finding(Severity.WARNING, text, f"Instead, {_VERIFY}{again}")
     shipped = _shipped_revision(member)

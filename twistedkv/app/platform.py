@@ -37,7 +37,7 @@ from twistedkv.storage.wal.disk import Disk, UnsafeDisk
 if TYPE_CHECKING:
     from twistedkv.config.urls import MemberURL
     from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
-    from twistedkv.pb.diagnosis_pb2 import Rehearsal
+    from twistedkv.pb.diagnosis_pb2 import BackupVerification
     from twistedkv.protocols.peer.peers import Peers
     from twistedkv.protocols.peer.receiver import PeerObserver, PeerReceiver
     from twistedkv.protocols.tls.layer import ClientContext, ServerContext
@@ -109,7 +109,7 @@ class Platform:
         """The directory for the WAL."""
         disk = UnsafeDisk() if config.unsafe_no_fsync and not config.log_in_storage else Disk()
         return WALDirectory(
-            config.wal_directory, disk, keyring, skip_damaged_end=config.force_new_cluster, memory=config.memory
+            config.wal_directory, disk, keyring, skip_corrupt_end=config.force_new_cluster, memory=config.memory
         )
 
     def backup_store(self, config: Config) -> BackupStore:
@@ -118,7 +118,7 @@ class Platform:
 
         return open_store(config.backup_dir)
 
-    def run_verify_worker(self, job: VerifyJob, interrupted: Event) -> Rehearsal:
+    def run_verify_worker(self, job: VerifyJob, interrupted: Event) -> BackupVerification:
         """Verify the backups in another process; see :mod:`twistedkv.app.restore.verifyworker`. Blocks."""
         from twistedkv.app.restore.verifyworker import run_verify_worker
 

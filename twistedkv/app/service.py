@@ -44,11 +44,11 @@ from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.auth.tokens import TokenOptionError
 from twistedkv.server.bootstrap.plan import BootstrapError
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import SnapshotCorruptError
 from twistedkv.state.auth.store import ROOT
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError
 from twistedkv.storage.wal.base import WALMissingError, WALUnavailableError
-from twistedkv.storage.wal.files import WALDamagedError, WALError
+from twistedkv.storage.wal.files import WALCorruptError, WALError
 
 if TYPE_CHECKING:
     from twistedkv.app.member.ports import ClientPorts
@@ -66,7 +66,7 @@ _EXPECTED = (
     MemoryError,
     MustStopError,
     OSError,
-    SnapshotDamagedError,
+    SnapshotCorruptError,
     WALError,
 )
 
@@ -374,7 +374,7 @@ def explain(error: BaseException) -> str:
             f"{read_memory_limit() or 'the memory of this machine'}; provide more memory, or lower --value-cache-bytes"
         )
     text = one_line(error) + ownership_advice(error.__cause__ or error)
-    if isinstance(error, WALDamagedError):
+    if isinstance(error, WALCorruptError):
         return f"{text}; restore a backup, or replace this member of the cluster"
     if isinstance(error, _EXPECTED):
         return text

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from twistedkv.pb import rpc_pb2 as twistedkv_dot_pb_dot_rpc__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ctwistedkv/pb/diagnosis.proto\x12\ttwistedkv\x1a\x16twistedkv/pb/rpc.proto\"%\n\x0eInspectRequest\x12\x13\n\x0bskips_links\x18\x32 \x01(\x08\"\xbb\x02\n\x0fInspectResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x1e\n\x05links\x18\x02 \x03(\x0b\x32\x0f.twistedkv.Link\x12\x11\n\tpeer_urls\x18\x03 \x03(\t\x12\x0b\n\x03key\x18\x04 \x01(\t\x12\x0c\n\x04keys\x18\x05 \x03(\t\x12\x16\n\x0e\x63ommon_options\x18\x32 \x03(\t\x12\x1b\n\x13\x65lection_timeout_ms\x18\x06 \x01(\r\x12\x1b\n\x13has_remote_database\x18\x07 \x01(\x08\x12\x16\n\x0ehas_remote_log\x18\x08 \x01(\x08\x12\x1a\n\x12oldest_transaction\x18\t \x01(\t\x12\x14\n\x0cvolume_bytes\x18\n \x01(\x04\x12\x10\n\x08workload\x18\x0b \x01(\t\"N\n\x04Link\x12\x0e\n\x06member\x18\x01 \x01(\x04\x12\x0b\n\x03url\x18\x02 \x01(\t\x12\r\n\x05\x65rror\x18\x03 \x01(\t\x12\x1a\n\x12round_trip_seconds\x18\x04 \x01(\x01\"+\n\x0fRehearseRequest\x12\x18\n\x10patience_seconds\x18\x01 \x01(\x01\"\x9c\x01\n\x10RehearseResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\r\n\x05place\x18\x02 \x01(\t\x12\"\n\x04last\x18\x03 \x01(\x0b\x32\x14.twistedkv.Rehearsal\x12\x13\n\x0b\x61ge_seconds\x18\x04 \x01(\x01\x12\x12\n\nis_running\x18\x05 \x01(\x08\"\xa7\x01\n\tRehearsal\x12-\n\x07outcome\x18\x01 \x01(\x0e\x32\x1c.twistedkv.Rehearsal.Outcome\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x10\n\x08revision\x18\x03 \x01(\x03\x12\x14\n\x0ctook_seconds\x18\x04 \x01(\x01\"3\n\x07Outcome\x12\x0e\n\nNOT_TESTED\x10\x00\x12\x0c\n\x08RESTORED\x10\x01\x12\n\n\x06\x46\x41ILED\x10\x02\x32\x92\x01\n\tDiagnosis\x12@\n\x07Inspect\x12\x19.twistedkv.InspectRequest\x1a\x1a.twistedkv.InspectResponse\x12\x43\n\x08Rehearse\x12\x1a.twistedkv.RehearseRequest\x1a\x1b.twistedkv.RehearseResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ctwistedkv/pb/diagnosis.proto\x12\ttwistedkv\x1a\x16twistedkv/pb/rpc.proto\"%\n\x0eInspectRequest\x12\x13\n\x0bskips_links\x18\x32 \x01(\x08\"\xbb\x02\n\x0fInspectResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x1e\n\x05links\x18\x02 \x03(\x0b\x32\x0f.twistedkv.Link\x12\x11\n\tpeer_urls\x18\x03 \x03(\t\x12\x0b\n\x03key\x18\x04 \x01(\t\x12\x0c\n\x04keys\x18\x05 \x03(\t\x12\x16\n\x0e\x63ommon_options\x18\x32 \x03(\t\x12\x1b\n\x13\x65lection_timeout_ms\x18\x06 \x01(\r\x12\x1b\n\x13has_remote_database\x18\x07 \x01(\x08\x12\x16\n\x0ehas_remote_log\x18\x08 \x01(\x08\x12\x1a\n\x12oldest_transaction\x18\t \x01(\t\x12\x14\n\x0cvolume_bytes\x18\n \x01(\x04\x12\x10\n\x08workload\x18\x0b \x01(\t\"N\n\x04Link\x12\x0e\n\x06member\x18\x01 \x01(\x04\x12\x0b\n\x03url\x18\x02 \x01(\t\x12\r\n\x05\x65rror\x18\x03 \x01(\t\x12\x1a\n\x12round_trip_seconds\x18\x04 \x01(\x01\"+\n\x0fRehearseRequest\x12\x18\n\x10patience_seconds\x18\x01 \x01(\x01\"\xa5\x01\n\x10RehearseResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\r\n\x05place\x18\x02 \x01(\t\x12+\n\x04last\x18\x03 \x01(\x0b\x32\x1d.twistedkv.BackupVerification\x12\x13\n\x0b\x61ge_seconds\x18\x04 \x01(\x01\x12\x12\n\nis_running\x18\x05 \x01(\x08\"\xb9\x01\n\x12\x42\x61\x63kupVerification\x12\x36\n\x07outcome\x18\x01 \x01(\x0e\x32%.twistedkv.BackupVerification.Outcome\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x10\n\x08revision\x18\x03 \x01(\x03\x12\x14\n\x0ctook_seconds\x18\x04 \x01(\x01\"3\n\x07Outcome\x12\x0e\n\nNOT_TESTED\x10\x00\x12\x0c\n\x08RESTORED\x10\x01\x12\n\n\x06\x46\x41ILED\x10\x02\x32\x92\x01\n\tDiagnosis\x12@\n\x07Inspect\x12\x19.twistedkv.InspectRequest\x1a\x1a.twistedkv.InspectResponse\x12\x43\n\x08Rehearse\x12\x1a.twistedkv.RehearseRequest\x1a\x1b.twistedkv.RehearseResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -41,11 +41,11 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_REHEARSEREQUEST']._serialized_start=504
   _globals['_REHEARSEREQUEST']._serialized_end=547
   _globals['_REHEARSERESPONSE']._serialized_start=550
-  _globals['_REHEARSERESPONSE']._serialized_end=706
-  _globals['_REHEARSAL']._serialized_start=709
-  _globals['_REHEARSAL']._serialized_end=876
-  _globals['_REHEARSAL_OUTCOME']._serialized_start=825
-  _globals['_REHEARSAL_OUTCOME']._serialized_end=876
-  _globals['_DIAGNOSIS']._serialized_start=879
-  _globals['_DIAGNOSIS']._serialized_end=1025
+  _globals['_REHEARSERESPONSE']._serialized_end=715
+  _globals['_BACKUPVERIFICATION']._serialized_start=718
+  _globals['_BACKUPVERIFICATION']._serialized_end=903
+  _globals['_BACKUPVERIFICATION_OUTCOME']._serialized_start=852
+  _globals['_BACKUPVERIFICATION_OUTCOME']._serialized_end=903
+  _globals['_DIAGNOSIS']._serialized_start=906
+  _globals['_DIAGNOSIS']._serialized_end=1052
 # @@protoc_insertion_point(module_scope)

@@ -70,27 +70,27 @@ class RehearseResponse(_message.Message):
     IS_RUNNING_FIELD_NUMBER: _ClassVar[int]
     header: _rpc_pb2.ResponseHeader
     place: str
-    last: Rehearsal
+    last: BackupVerification
     age_seconds: float
     is_running: bool
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., place: _Optional[str] = ..., last: _Optional[_Union[Rehearsal, _Mapping]] = ..., age_seconds: _Optional[float] = ..., is_running: _Optional[bool] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., place: _Optional[str] = ..., last: _Optional[_Union[BackupVerification, _Mapping]] = ..., age_seconds: _Optional[float] = ..., is_running: _Optional[bool] = ...) -> None: ...
 
-class Rehearsal(_message.Message):
+class BackupVerification(_message.Message):
     __slots__ = ("outcome", "reason", "revision", "took_seconds")
     class Outcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
-        NOT_TESTED: _ClassVar[Rehearsal.Outcome]
-        RESTORED: _ClassVar[Rehearsal.Outcome]
-        FAILED: _ClassVar[Rehearsal.Outcome]
-    NOT_TESTED: Rehearsal.Outcome
-    RESTORED: Rehearsal.Outcome
-    FAILED: Rehearsal.Outcome
+        NOT_TESTED: _ClassVar[BackupVerification.Outcome]
+        RESTORED: _ClassVar[BackupVerification.Outcome]
+        FAILED: _ClassVar[BackupVerification.Outcome]
+    NOT_TESTED: BackupVerification.Outcome
+    RESTORED: BackupVerification.Outcome
+    FAILED: BackupVerification.Outcome
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     TOOK_SECONDS_FIELD_NUMBER: _ClassVar[int]
-    outcome: Rehearsal.Outcome
+    outcome: BackupVerification.Outcome
     reason: str
     revision: int
     took_seconds: float
-    def __init__(self, outcome: _Optional[_Union[Rehearsal.Outcome, str]] = ..., reason: _Optional[str] = ..., revision: _Optional[int] = ..., took_seconds: _Optional[float] = ...) -> None: ...
+    def __init__(self, outcome: _Optional[_Union[BackupVerification.Outcome, str]] = ..., reason: _Optional[str] = ..., revision: _Optional[int] = ..., took_seconds: _Optional[float] = ...) -> None: ...

@@ -4,7 +4,7 @@ from typing import Any
 
 from tests.simulation.actors.actor import Actor
 from tests.simulation.checks.truth import Violation
-from twistedkv.pb.diagnosis_pb2 import InspectRequest, Rehearsal, RehearseRequest
+from twistedkv.pb.diagnosis_pb2 import BackupVerification, InspectRequest, RehearseRequest
 from twistedkv.pb.methods import INSPECT, REHEARSE
 
 _LINKS_S = 10.0  # The longest that a round of tests takes; a call may join one that has begun.
@@ -35,7 +35,7 @@ class Doctor(Actor):
     async def _check_rehearsal(self) -> None:
         world = self.world
         last = (await self.ask(REHEARSE, RehearseRequest(patience_seconds=2), 4.0)).last
-        if last.outcome == Rehearsal.RESTORED:
+        if last.outcome == BackupVerification.RESTORED:
             world.note("rehearsal", 0, last.revision)
             if not 1 <= last.revision <= world.truth.revision:
                 raise Violation(f"a rehearsal has restored the revision {last.revision}, which never existed")

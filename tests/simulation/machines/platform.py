@@ -31,7 +31,7 @@ from twistedkv.server.member import Member
 from twistedkv.storage.encryption.sources import read_keyring
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.directory import WALDirectory
-from twistedkv.storage.wal.files import DamagedEndError, RecoveredLog, WALDamagedError
+from twistedkv.storage.wal.files import CorruptEndError, RecoveredLog, WALCorruptError
 
 
 class SimulatedPlatform(Platform):
@@ -103,7 +103,7 @@ class SimulatedPlatform(Platform):
             log, recovered = self._world.parts.log.open(
                 directory.path, segment_bytes=SEGMENT_BYTES, disk=self.disk, keyring=directory.keyring
             )
-        except (DamagedEndError, WALDamagedError) as error:
+        except (CorruptEndError, WALCorruptError) as error:
             self._machine.log_refused(error)
             raise
         self._machine.log_accepted()

@@ -21,7 +21,7 @@ from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.server.member import Member
 from twistedkv.state.apply import LoadedState
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.wal.files import DamagedEndError, DiskFullError, WALDamagedError, WALFailedError
+from twistedkv.storage.wal.files import CorruptEndError, DiskFullError, WALCorruptError, WALFailedError
 
 CLIENT_PORT = 2379
 
@@ -129,7 +129,7 @@ class Process:
             return (
                 self.machine.config.join is not None or self.machine.member_id in self._world.truth.membership.removed
             )
-        return isinstance(error, DiskFullError | DamagedEndError | WALDamagedError)  # the machine checks the latter two
+        return isinstance(error, DiskFullError | CorruptEndError | WALCorruptError)  # the machine checks the latter two
 
     # --- clients -------------------------------------------------------------------------------------
 

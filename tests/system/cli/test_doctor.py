@@ -9,7 +9,7 @@ from tests.support.security.encryption import NEW, OLD, keyring, write_keys
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.processes import TwistedkvProcess, free_ports
 from twistedkv.app.restore.verifyworker import run_verify_worker
-from twistedkv.pb.diagnosis_pb2 import Rehearsal
+from twistedkv.pb.diagnosis_pb2 import BackupVerification
 from twistedkv.server.diagnosis.backupverifier import DIRECTORY_NAME, VerifyJob
 
 
@@ -58,6 +58,6 @@ class DoctorTests(CommandCase):
             (run_verify_worker(job, interrupted), "did not end"),
             (run_verify_worker(job, Event()), "status -9"),
         ):
-            self.assertEqual(result.outcome, Rehearsal.NOT_TESTED)
+            self.assertEqual(result.outcome, BackupVerification.NOT_TESTED)
             self.assertIn(reason, result.reason)
         self.assertFalse(Path(directory).exists())

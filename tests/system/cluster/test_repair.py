@@ -79,7 +79,7 @@ class SingleMemberTests(LifecycleCase):
 
 
 class ClusterTests(ClusterCase):
-    def heal(self, size: int, *options: str) -> str:
+    def repair(self, size: int, *options: str) -> str:
         """Damage a follower whose log is too short, and wait until it equals the others. Returns its log."""
         cluster = self.quick_cluster(size, *SHORT_LOG, *options)
         cluster.start()
@@ -97,13 +97,13 @@ class ClusterTests(ClusterCase):
 
     def test_snapshot(self) -> None:
         """The member gets a snapshot, although it has acknowledged all entries to the leader."""
-        self.assertIn("received a snapshot", self.heal(3, "--snapshot-catchup-entries=2"))
+        self.assertIn("received a snapshot", self.repair(3, "--snapshot-catchup-entries=2"))
 
     def test_entries(self) -> None:
         """A leader that has all entries sends those. It needs the vote of the damaged member to lead."""
-        self.assertIn("received the beginning of the log", self.heal(2))
+        self.assertIn("received the beginning of the log", self.repair(2))
 
-    def heal_from_replica(self, *options: str) -> None:
+    def repair_from_replica(self, *options: str) -> None:
         """Delete the database of the only voter. The replica lacks the last write, which is in the voter's log."""
         cluster = self.quick_cluster(1, "--snapshot-count=30", *options)
         cluster.start()
@@ -124,10 +124,10 @@ class ClusterTests(ClusterCase):
         self.assertEqual(self.ask(voter, RangeRequest(key=b"a", range_end=b"z")).message.count, 41)
 
     def test_only_voter(self) -> None:
-        self.heal_from_replica()
+        self.repair_from_replica()
 
     def test_only_voter_with_encryption(self) -> None:
-        self.heal_from_replica(write_keys(Path(self.mktemp()).absolute(), OLD))
+        self.repair_from_replica(write_keys(Path(self.mktemp()).absolute(), OLD))
 
     def test_first_member_of_a_new_cluster(self) -> None:
         """It is alive but not ready, as during a repair, and has metrics."""

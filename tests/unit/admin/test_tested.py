@@ -12,7 +12,7 @@ from twistedkv.admin.encryption import check_keys
 from twistedkv.admin.facts import NO_DIAGNOSIS, ClusterFacts, MemberFacts, Severity
 from twistedkv.admin.links import check_links
 from twistedkv.admin.probe import MetricsResponse, ScrapedMetrics
-from twistedkv.pb.diagnosis_pb2 import InspectResponse, Link, Rehearsal, RehearseResponse
+from twistedkv.pb.diagnosis_pb2 import BackupVerification, InspectResponse, Link, RehearseResponse
 from twistedkv.pb.rpc_pb2 import ResponseHeader
 
 _NOW = datetime(2026, 1, 2, tzinfo=UTC)
@@ -119,23 +119,23 @@ class KeyTests(SynchronousTestCase):
 class RestoreTests(SynchronousTestCase):
     def levels(self, outcome=None, revision=7, waiting_s=0, **fields):
         probe = probe_of({"twistedkv_backup_changes_waiting_seconds": waiting_s})
-        last = None if outcome is None else Rehearsal(outcome=outcome, revision=revision)
+        last = None if outcome is None else BackupVerification(outcome=outcome, revision=revision)
         tester = member(1, probe, header=ResponseHeader(revision=7))
         return [each.level.value for each in verification_findings(tester, RehearseResponse(last=last, **fields))]
 
     def test_outcomes(self):
         """Only a restore that has succeeded is OK, and an old result does not hide a test that has not ended."""
-        self.assertEqual(self.levels(Rehearsal.RESTORED), ["ok"])
-        self.assertEqual(self.levels(Rehearsal.FAILED), ["problem"])
-        self.assertEqual(self.levels(Rehearsal.NOT_TESTED), ["warning"])
+        self.assertEqual(self.levels(BackupVerification.RESTORED), ["ok"])
+        self.assertEqual(self.levels(BackupVerification.FAILED), ["problem"])
+        self.assertEqual(self.levels(BackupVerification.NOT_TESTED), ["warning"])
         self.assertEqual(self.levels(is_running=True), ["warning"])
-        self.assertEqual(self.levels(Rehearsal.RESTORED, age_seconds=9000, is_running=True), ["ok", "warning"])
+        self.assertEqual(self.levels(BackupVerification.RESTORED, age_seconds=9000, is_running=True), ["ok", "warning"])
 
     def test_newest_changes_are_lost(self):
         """A restore may only end early if changes still wait to be shipped, or were made after it."""
-        self.assertEqual(self.levels(Rehearsal.RESTORED, revision=6), ["warning"])
-        self.assertEqual(self.levels(Rehearsal.RESTORED, revision=6, waiting_s=3), ["ok"])
-        self.assertEqual(self.levels(Rehearsal.RESTORED, revision=6, age_seconds=60), ["ok"])
+        self.assertEqual(self.levels(BackupVerification.RESTORED, revision=6), ["warning"])
+        self.assertEqual(self.levels(BackupVerification.RESTORED, revision=6, waiting_s=3), ["ok"])
+        self.assertEqual(self.levels(BackupVerification.RESTORED, revision=6, age_seconds=60), ["ok"])
 
     def test_one_member_tests_each_location(self):
         """One member tests each backup location, a follower if possible.

@@ -72,7 +72,7 @@ class DiagnosisService:
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
-        return [ServerMethod(INSPECT, replying(self._inspect)), ServerMethod(REHEARSE, replying(self._rehearse))]
+        return [ServerMethod(INSPECT, replying(self._inspect)), ServerMethod(REHEARSE, replying(self._verify_backup))]
 
     async def _inspect(self, call: Call) -> bytes:
         """Diagnosis.Inspect. It needs no leader, because a broken link may be the reason why there is none."""
@@ -106,7 +106,7 @@ class DiagnosisService:
                 response.volume_bytes, oldest = await asking
                 response.oldest_transaction = "".join(filter(str.isprintable, oldest))  # Others choose the names in it.
 
-    async def _rehearse(self, call: Call) -> bytes:
+    async def _verify_backup(self, call: Call) -> bytes:
         wait_s = RehearseRequest.FromString(call.message).patience_seconds
         if not 0 <= wait_s <= LIMIT_S:
             raise RPCError(Code.INVALID_ARGUMENT, f"twistedkv: patience_seconds must be between 0 and {LIMIT_S:g}")

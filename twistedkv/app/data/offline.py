@@ -26,7 +26,7 @@ from twistedkv.app.data.wal import choose_location, find_wal, location_in
 from twistedkv.config.options import Config
 from twistedkv.files.private import sync_directory
 from twistedkv.server.bootstrap.plan import BootstrapPlan, check_advertised, check_named, new_cluster
-from twistedkv.server.etcdfiles.database import ClusterPart, SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import ClusterPart, SnapshotCorruptError
 from twistedkv.server.etcdfiles.datadir import read_member
 from twistedkv.server.etcdfiles.saved import OnProgress
 from twistedkv.server.ids import META_MEMBER
@@ -59,7 +59,7 @@ def import_member(config: Config, source: Path, wal_dir: Path | None, progress: 
         wal_dir: the directory of its write-ahead log, if that is elsewhere.
 
     Raises:
-        SnapshotDamagedError: its files are corrupt, or it is running.
+        SnapshotCorruptError: its files are corrupt, or it is running.
         DataDirectoryError, BackendError: ``source`` has no such member, there is data already, or it cannot be written.
         OSError, WALError: a file cannot be read, or the WAL not written.
     """
@@ -72,7 +72,7 @@ def import_member(config: Config, source: Path, wal_dir: Path | None, progress: 
         try:
             fcntl.flock(database, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise SnapshotDamagedError(f"etcd is running in {source}; stop it first") from None
+            raise SnapshotCorruptError(f"etcd is running in {source}; stop it first") from None
         path = Path(database.name)
         with open_etcd_file(path) as file:
             plan, cluster = read_member(member / "snap", wal_dir or member / "wal", file)

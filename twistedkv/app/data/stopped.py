@@ -12,7 +12,7 @@ from twistedkv.config.sources import ConfigError
 from twistedkv.files.private import make_directory
 from twistedkv.server.backup.store import BackupError
 from twistedkv.server.bootstrap.plan import BootstrapError
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import SnapshotCorruptError
 from twistedkv.storage.backend import BackendError, DatabaseInUseError
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.format import RecoveredLog, WALError
@@ -20,7 +20,7 @@ from twistedkv.storage.wal.format import RecoveredLog, WALError
 # The commands for a stopped member report these errors, and OSError, in one line.
 DATA_ERRORS: Final = (
     *(BackendError, BackupError, BootstrapError, CertificateFileError, ConfigError),
-    *(DataDirectoryError, SnapshotDamagedError, WALError),
+    *(DataDirectoryError, SnapshotCorruptError, WALError),
 )
 
 

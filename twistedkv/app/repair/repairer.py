@@ -33,7 +33,7 @@ from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.scheduling.backoff import Backoff
 from twistedkv.scheduling.periodic import PeriodicCall
 from twistedkv.scheduling.repeatederror import RepeatedError
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import SnapshotCorruptError
 from twistedkv.server.ids import owner_records
 from twistedkv.server.persistence.walownership import CONFIRM_S
 from twistedkv.server.persistence.worker import StorageWorker
@@ -372,7 +372,7 @@ class DatabaseRepairer:
             result = await self.checker.examine(self.backend, self.recovered)
             if result.error is not None:
                 raise result.error
-        except (BackendError, OSError, SnapshotDamagedError) as error:
+        except (BackendError, OSError, SnapshotCorruptError) as error:
             if self._files is not None and kept is not None:
                 await self.worker.run(self._files.put_back, kept)
             if isinstance(error, REFUSALS) and not isinstance(error, DamagedError):

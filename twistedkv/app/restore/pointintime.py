@@ -90,7 +90,7 @@ def restore(request: RestoreRequest, progress: ProgressDisplay = _no_display) ->
 
     Raises:
         AmbiguousError: several series or points in time could be meant. Nothing has been fetched yet.
-        BackupError, SnapshotDamagedError: the backup is incomplete or corrupt, or cannot be read.
+        BackupError, SnapshotCorruptError: the backup is incomplete or corrupt, or cannot be read.
         CertificateFileError: the CA cannot be used.
         ConfigError, BootstrapError: the options are invalid.
         DataDirectoryError, BackendError, WALError, OSError: there is data already, or it cannot be written.

@@ -77,7 +77,7 @@ def read_saved_keys(
     Raises:
         AmbiguousError: several series or states could be meant, or the backups are those of another cluster.
         NotSavedError: the backups lack that state.
-        BackupError, SnapshotDamagedError: the backup is corrupt, or cannot be read.
+        BackupError, SnapshotCorruptError: the backup is corrupt, or cannot be read.
         BackendError, OSError: the temporary files cannot be written.
     """
     with ExitStack() as opened:

@@ -40,7 +40,7 @@ def trust_for(
 
     Raises:
         BackupError: the latest trust of the series cannot be read.
-        SnapshotDamagedError: the snapshot is corrupt.
+        SnapshotCorruptError: the snapshot is corrupt.
     """
     with open_etcd_file(snapshot) as file:
         sources = TrustSources(TrustCopy.in_snapshot(file, authority))

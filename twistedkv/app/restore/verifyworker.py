@@ -23,7 +23,7 @@ from twistedkv.app.data.directory import DataDirectoryError
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.restore.pointintime import BackupSource, verify
 from twistedkv.config.memory import free_memory_bytes
-from twistedkv.pb.diagnosis_pb2 import Rehearsal
+from twistedkv.pb.diagnosis_pb2 import BackupVerification
 from twistedkv.scheduling.commands import run_command
 from twistedkv.server.backup.archive import open_store
 from twistedkv.server.backup.location import BackupLocation
@@ -35,7 +35,7 @@ from twistedkv.server.diagnosis.backupverifier import (
     VerifyJob,
     not_tested,
 )
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import SnapshotCorruptError
 from twistedkv.storage.backend import BackendError, DamagedError
 from twistedkv.storage.encryption.sources import read_keyring
 from twistedkv.storage.keyring import Keyring
@@ -53,7 +53,7 @@ _JOB_NAME: Final = "job.json"
 _START: Final = f"import sys; sys.path[:] = sys.argv[2:]; from {__name__} import main; main(sys.argv[1])"
 
 
-def run_verify_worker(job: VerifyJob, interrupted: Event) -> Rehearsal:
+def run_verify_worker(job: VerifyJob, interrupted: Event) -> BackupVerification:
     """Start the worker process, and block until it has ended. Another thread may set ``interrupted`` to kill it."""
     directory = Path(job.directory)
     shutil.rmtree(directory, ignore_errors=True)
@@ -73,10 +73,10 @@ def run_verify_worker(job: VerifyJob, interrupted: Event) -> Rehearsal:
         shutil.rmtree(directory, ignore_errors=True)
     if ended.returncode or not ended.stdout:
         return not_tested(f"its process has ended with status {ended.returncode}, and without a result")
-    return Rehearsal.FromString(ended.stdout)
+    return BackupVerification.FromString(ended.stdout)
 
 
-def verify_newest(store: BackupStore, keyring: Keyring | None, series: str) -> Rehearsal:
+def verify_newest(store: BackupStore, keyring: Keyring | None, series: str) -> BackupVerification:
     """Verify the newest point in time of a series. Blocks.
 
     Raises:
@@ -84,9 +84,9 @@ def verify_newest(store: BackupStore, keyring: Keyring | None, series: str) -> R
     """
     try:
         result = verify(BackupSource(name=str(store), location=BackupLocation(store), series=series, keyring=keyring))
-    except (BackupError, SnapshotDamagedError, DamagedError, CertificateFileError) as error:
-        return Rehearsal(outcome=Rehearsal.FAILED, reason=str(error))
-    return Rehearsal(outcome=Rehearsal.RESTORED, revision=result.revision)
+    except (BackupError, SnapshotCorruptError, DamagedError, CertificateFileError) as error:
+        return BackupVerification(outcome=BackupVerification.FAILED, reason=str(error))
+    return BackupVerification(outcome=BackupVerification.RESTORED, revision=result.revision)
 
 
 # --- in the process ------------------------------------------------------------------------------------------
@@ -106,7 +106,7 @@ def main(job_file: str) -> NoReturn:
     except (BackendError, DataDirectoryError, WALError, OSError, MemoryError) as error:
         result = not_tested(str(error) or "there is not enough memory")
     except Exception as error:  # The error would end a real restore, too.
-        result = Rehearsal(outcome=Rehearsal.FAILED, reason=f"{type(error).__name__}: {error}")
+        result = BackupVerification(outcome=BackupVerification.FAILED, reason=f"{type(error).__name__}: {error}")
     guard.end(result)
 
 
@@ -141,7 +141,7 @@ class _Guard(NamedTuple):
         if memory_bytes is not None and memory_bytes < MIN_FREE_MEMORY_BYTES:
             self.end(not_tested("there is not enough memory beside the member"))
 
-    def end(self, result: Rehearsal) -> NoReturn:
+    def end(self, result: BackupVerification) -> NoReturn:
         """Report the result, and exit without waiting for the other thread. The member deletes the files."""
         os.write(self.report, result.SerializeToString())
         os._exit(0)

@@ -64,7 +64,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "made-changes": jobs.list_jobs,
     "marks": latest.read_marks,
     "move-leader": cluster.move_leader,
-    "rehearse-restore": cluster.verify_backup,
+    "verify-backup": cluster.verify_backup,
     "promote-member": cluster.promote_member,
     "queues": coordination.read_queues,
     "quotas": quotas.list_quotas,

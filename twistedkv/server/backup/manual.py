@@ -12,7 +12,7 @@ from twistedkv.server.backup.archive import BackupArchive, FetchedSnapshot, no_p
 from twistedkv.server.backup.location import BackupLocation
 from twistedkv.server.backup.names import Backup, PendingSnapshot
 from twistedkv.server.backup.store import BackupStore, DirectoryStore, parts_of
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import SnapshotCorruptError
 from twistedkv.server.etcdfiles.packed import unpacked
 from twistedkv.server.etcdfiles.saved import revision_of, snapshot_status
 from twistedkv.server.snapshot.load import open_etcd_file
@@ -51,7 +51,7 @@ def save_to_store(archive: BackupArchive, downloaded: DownloadedSnapshot, name: 
 
     Raises:
         BackupError: it cannot be stored.
-        SnapshotDamagedError: the server has not sent a valid snapshot.
+        SnapshotCorruptError: the server has not sent a valid snapshot.
     """
     with open_etcd_file(path_of(downloaded.file)) as saved:
         snapshot = PendingSnapshot(
@@ -95,11 +95,11 @@ def _database_errors(path: Path) -> Iterator[None]:
     """Extend a checksum error with what is wrong with the database, for example that it is truncated."""
     try:
         yield
-    except SnapshotDamagedError as error:
+    except SnapshotCorruptError as error:
         try:
             with open_etcd_file(path) as file:
                 snapshot_status(file, no_progress)
-        except SnapshotDamagedError as fault:
+        except SnapshotCorruptError as fault:
             if str(fault) not in str(error):
-                raise SnapshotDamagedError(f"{error}; {fault}") from None
+                raise SnapshotCorruptError(f"{error}; {fault}") from None
         raise

@@ -23,7 +23,7 @@ from twistedkv.server.backup.restoreplan import RestorePlan, SeriesHistory, choo
 from twistedkv.server.backup.segments import LoggedEntry, read_segment
 from twistedkv.server.backup.store import PART_BYTES, BackupError
 from twistedkv.server.backup.windows import RestorePoint, RestoreTarget
-from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotCorruptError
 from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.etcdfiles.writer import StateCopy
 from twistedkv.server.persistence.timerecorder import TimeRecorder
@@ -134,8 +134,8 @@ def _verified(archive: BackupArchive, plan: RestorePlan, path: Path, progress: O
             verify_checksum(path, progress)
             file = opened.enter_context(open_etcd_file(path))
             if last and (file.series != plan.series or file.index != last):
-                raise SnapshotDamagedError("its content does not fit its name")
-        except SnapshotDamagedError as error:
+                raise SnapshotCorruptError("its content does not fit its name")
+        except SnapshotCorruptError as error:
             advice = "move it away to start from the snapshot before it"
             raise BackupError(f"{archive.store}/{plan.snapshot.backup.name} is damaged ({error}); {advice}") from error
         yield file

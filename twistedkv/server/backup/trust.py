@@ -26,7 +26,7 @@ from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.backup.archive import BackupArchive, authority_files
 from twistedkv.server.backup.names import folder_of
 from twistedkv.server.backup.store import BackupError, explained
-from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotCorruptError
 from twistedkv.server.parts import ClusterParts
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import FEATURE_LEVEL, Applier
@@ -66,7 +66,7 @@ class TrustCopy:
             level = int(stored.get(FEATURE_LEVEL, FIRST_LEVEL))
             return cls(CertificateRegistry(stored).records(), authority, level)
         except (DecodeError, ValueError) as error:
-            raise SnapshotDamagedError(f"bucket cluster is damaged: {error}") from error
+            raise SnapshotCorruptError(f"bucket cluster is damaged: {error}") from error
 
 
 class TrustFile(NamedTuple):

@@ -15,7 +15,7 @@ from twisted.logger import Logger
 
 from twistedkv.config.options import Config
 from twistedkv.errors import StoppedError
-from twistedkv.pb.diagnosis_pb2 import Rehearsal, RehearseResponse
+from twistedkv.pb.diagnosis_pb2 import BackupVerification, RehearseResponse
 from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.server.persistence.quota import DatabaseQuota
 from twistedkv.server.persistence.worker import StorageWorker
@@ -44,9 +44,9 @@ class VerifyJob(NamedTuple):
     member_pid: int
 
 
-def not_tested(reason: str) -> Rehearsal:
+def not_tested(reason: str) -> BackupVerification:
     """The result of a verification that says nothing about the backups."""
-    return Rehearsal(outcome=Rehearsal.NOT_TESTED, reason=reason)
+    return BackupVerification(outcome=BackupVerification.NOT_TESTED, reason=reason)
 
 
 @dataclass(kw_only=True, eq=False)
@@ -63,7 +63,7 @@ class BackupVerifier(Service):
     quota: DatabaseQuota
     clock: IReactorTime
     worker: StorageWorker
-    run_verify_worker: Callable[[VerifyJob, Event], Rehearsal]
+    run_verify_worker: Callable[[VerifyJob, Event], BackupVerification]
 
     def __post_init__(self) -> None:
         self._directory = self.config.data_dir.absolute() / DIRECTORY_NAME
@@ -71,7 +71,7 @@ class BackupVerifier(Service):
         self._callers = DeferredGroup[None]()
         self._current: Deferred[None] = succeed(None)
         self._is_verifying = False
-        self._last: Rehearsal | None = None
+        self._last: BackupVerification | None = None
         self._ended_s = 0.0  # When the last verification ended.
 
     def startService(self) -> None:
@@ -133,7 +133,7 @@ class BackupVerifier(Service):
         self._is_verifying = False
         self._callers.fire(None)
 
-    async def _try(self) -> Rehearsal:
+    async def _try(self) -> BackupVerification:
         config = self.config
         if not self.applier.series:  # Without a series, the backups of another cluster could be restored.
             return not_tested("the cluster has not begun its backups yet")
@@ -157,10 +157,10 @@ class BackupVerifier(Service):
             return not_tested(f"{type(error).__name__}: {error}")
 
 
-def _log_result(result: Rehearsal) -> None:
-    if result.outcome == Rehearsal.RESTORED:
+def _log_result(result: BackupVerification) -> None:
+    if result.outcome == BackupVerification.RESTORED:
         _log.info("rehearsed a restore: the backups reach revision {revision}", revision=result.revision)
-    elif result.outcome == Rehearsal.FAILED:
+    elif result.outcome == BackupVerification.FAILED:
         _log.error("rehearsed a restore: the backups cannot be restored: {reason}", reason=result.reason)
     else:
         _log.warn("could not rehearse a restore: {reason}", reason=result.reason)

@@ -94,7 +94,7 @@ _ROW_BYTES: Final = 100  # The approximate memory of a row, in addition to key a
 _SHOWN: Final = 200  # An error message shows this many bytes of bad input.
 
 
-class SnapshotDamagedError(Exception):
+class SnapshotCorruptError(Exception):
     """A snapshot is corrupt or inconsistent; the message says why, in one line."""
 
 
@@ -115,17 +115,17 @@ class EtcdFile:
         data: the whole file; a checksum after the database is ignored.
 
     Raises:
-        SnapshotDamagedError: the file is corrupt or not an etcd database. All methods may raise this.
+        SnapshotCorruptError: the file is corrupt or not an etcd database. All methods may raise this.
     """
 
     def __init__(self, data: ByteSource) -> None:
         try:
             self._bolt = BoltReader(data)
         except BoltError as error:
-            raise SnapshotDamagedError(f"the database is damaged: {error}") from error
+            raise SnapshotCorruptError(f"the database is damaged: {error}") from error
         missing = sorted({KEYS, _META, _MEMBERS, _REMOVED, *RECORDS} - set(self.buckets))
         if missing:
-            raise SnapshotDamagedError(f"the database has no bucket {missing[0]}")
+            raise SnapshotCorruptError(f"the database has no bucket {missing[0]}")
         self._marks = {key.decode("latin-1"): value for key, value in self.items(_META)}
         self.compaction_done, begun = (self._compaction(name) for name in ("finishedCompactRev", "scheduledCompactRev"))
         self.compacted = max(self.compaction_done, begun)  # The compact revision, or -1 if there was no compaction.
@@ -183,11 +183,11 @@ class EtcdFile:
         if index is None:
             return load_store({}, {}, 0)
         if V2_NODES not in self.buckets:
-            raise SnapshotDamagedError(f"the database has no bucket {V2_NODES}")
+            raise SnapshotCorruptError(f"the database has no bucket {V2_NODES}")
         try:
             return load_store(dict(self.items(V2_NODES)), {}, _number(OWN, "v2_index", index))
         except ValueError as error:
-            raise SnapshotDamagedError(f"bucket {V2_NODES} is damaged: {error}") from error
+            raise SnapshotCorruptError(f"bucket {V2_NODES} is damaged: {error}") from error
 
     def members(self) -> dict[int, MemberInfo]:
         """The members in the ``members`` bucket, by id. Some releases of etcd 3.5 leave it incomplete."""
@@ -236,7 +236,7 @@ class EtcdFile:
         if bump_revision:
             compacted = main_of(last) + bump_revision
             if compacted > MAX_MAIN:
-                raise SnapshotDamagedError(f"revision {compacted} would be too high; the highest is {MAX_MAIN}")
+                raise SnapshotCorruptError(f"revision {compacted} would be too high; the highest is {MAX_MAIN}")
             last = pack(compacted)
             batch.rows.append(_without_key(last))
         for name, text in {**meta_records(cluster, main_of(last), compacted, self.compaction_done), **marks}.items():
@@ -284,7 +284,7 @@ class EtcdFile:
                     before = keys[-1]
                     yield keys, values
         except BoltError as error:
-            raise SnapshotDamagedError(f"bucket {name} is damaged: {error}") from error
+            raise SnapshotCorruptError(f"bucket {name} is damaged: {error}") from error
 
     def _own(self) -> dict[bytes, bytes]:
         """The bucket :data:`OWN`; empty if it is missing or out of date."""
@@ -298,7 +298,7 @@ class EtcdFile:
         if value is None:
             return -1
         if len(value) != REVISION.size or (main := int(REVISION.unpack(value)[0])) > MAX_MAIN:
-            raise SnapshotDamagedError(f"bucket {_META}: {name} is not a revision")
+            raise SnapshotCorruptError(f"bucket {_META}: {name} is not a revision")
         return main
 
     def _records(self, cluster: ClusterPart) -> Iterator[tuple[Bucket, bytes, bytes]]:
@@ -360,7 +360,7 @@ def parse_rows(keys: list[bytes], values: list[bytes], before: int = 0) -> list[
         before: the packed revision of the previous row.
 
     Raises:
-        SnapshotDamagedError: a row is corrupt.
+        SnapshotCorruptError: a row is corrupt.
     """
     pair = KeyValue()  # All rows share one message, because creating it costs as much as parsing.
     parse, unpack, new, size = pair.ParseFromString, REVISION.unpack_from, tuple.__new__, REVISION.size
@@ -406,13 +406,13 @@ def _parsed[T](bucket: str, key: bytes, parse: Callable[[bytes], T], value: byte
         raise _corrupt(bucket, key, f"cannot be read: {str(error)[:_SHOWN]}") from error
 
 
-def _corrupt(bucket: str, key: bytes, what: str) -> SnapshotDamagedError:
-    return SnapshotDamagedError(f"bucket {bucket}: {key[:_SHOWN].hex()} {what}")
+def _corrupt(bucket: str, key: bytes, what: str) -> SnapshotCorruptError:
+    return SnapshotCorruptError(f"bucket {bucket}: {key[:_SHOWN].hex()} {what}")
 
 
 def _number(bucket: str, key: str, value: bytes) -> int:
     if len(value) != NUMBER.size:
-        raise SnapshotDamagedError(f"bucket {bucket}: {key} has {len(value)} bytes")
+        raise SnapshotCorruptError(f"bucket {bucket}: {key} has {len(value)} bytes")
     return int(NUMBER.unpack(value)[0])
 
 

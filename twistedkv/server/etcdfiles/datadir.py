@@ -18,7 +18,7 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, Snapshot
 from twistedkv.raft.messages import Entry, EntryType, HardState
 from twistedkv.server.bootstrap.plan import BootstrapPlan
-from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotCorruptError
 from twistedkv.server.etcdfiles.wal import read_wal
 from twistedkv.state.apply import Alarms, Applier
 from twistedkv.state.cluster.members import Membership
@@ -41,7 +41,7 @@ def read_member(snapshots: Path, wal_dir: Path, file: EtcdFile) -> tuple[Bootstr
         file: the member's database.
 
     Raises:
-        SnapshotDamagedError: a file is corrupt, or the files do not belong together.
+        SnapshotCorruptError: a file is corrupt, or the files do not belong together.
         OSError: a file cannot be read.
     """
     applier = Applier(Store(KeyIndex(0)), Lessor(), Alarms(), Membership())
@@ -54,7 +54,7 @@ def read_member(snapshots: Path, wal_dir: Path, file: EtcdFile) -> tuple[Bootstr
     wal = read_wal(wal_dir, begin, keep)
     count = file.index - begin
     if len(wal.entries) < count:
-        raise SnapshotDamagedError(
+        raise SnapshotCorruptError(
             f"the database is at index {file.index}, but the log ends at {begin + len(wal.entries)}"
         )
     for entry in wal.entries[:count]:
@@ -84,7 +84,7 @@ def _load_snapshot(directory: Path, applier: Applier, index: int) -> None:
         try:
             facts, applier.v2 = decode(snapshot.data)
         except ValueError as error:
-            raise SnapshotDamagedError(f"{path} is damaged: {error}") from error
+            raise SnapshotCorruptError(f"{path} is damaged: {error}") from error
         applier.membership.restore(facts.membership)
         applier.cluster_version = facts.cluster_version
         applier.applied_index, applier.applied_term = snapshot.metadata.index, snapshot.metadata.term

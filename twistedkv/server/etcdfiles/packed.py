@@ -13,7 +13,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import IO, Final
 
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import SnapshotCorruptError
 from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.encryption.streams import MAGIC, opened_stream
 from twistedkv.storage.keyring import Keyring, MissingKeyError
@@ -59,7 +59,7 @@ def unpacked(
         authority: is filled with the files of the CA in an encrypted snapshot.
 
     Raises:
-        SnapshotDamagedError: the file cannot be unpacked; the message says why.
+        SnapshotCorruptError: the file cannot be unpacked; the message says why.
         OSError: the file cannot be read, or the temporary file cannot be written.
     """
     with ExitStack() as opened:
@@ -76,7 +76,7 @@ def unpacked(
                 if kind == _ENCRYPTED:
                     parts = opened_stream(keyring, parts, name, {} if authority is None else authority)
                 file = opened.enter_context(_copy(parts, keyring))
-        raise SnapshotDamagedError(f"{name} is packed too many times; unpack it first")
+        raise SnapshotCorruptError(f"{name} is packed too many times; unpack it first")
 
 
 def _can_reopen(file: IO[bytes]) -> bool:
@@ -109,7 +109,7 @@ def _content(file: IO[bytes], kind: str, name: str) -> Iterator[IO[bytes]]:
             try:
                 content = import_module(_MODULES[kind]).open(file)
             except KeyError, ImportError:
-                raise SnapshotDamagedError(
+                raise SnapshotCorruptError(
                     f"{name} was compressed or encrypted with {kind}; unpack it with that program first, or pipe its "
                     'output into this command and use "-" as the file'
                 ) from None
@@ -124,9 +124,9 @@ def _choose(files: dict[str, Callable[[], IO[bytes]]], name: str) -> IO[bytes]:
             kinds[entry] = _kind(file)
     found = [entry for entry in files if kinds[entry] == _DATABASE] or [entry for entry in files if kinds[entry]]
     if not found:
-        raise SnapshotDamagedError(f"{name} is an archive without a snapshot")
+        raise SnapshotCorruptError(f"{name} is an archive without a snapshot")
     if len(found) > 1:
-        raise SnapshotDamagedError(f"{name} is an archive with {len(found)} snapshots; unpack the one that you want")
+        raise SnapshotCorruptError(f"{name} is an archive with {len(found)} snapshots; unpack the one that you want")
     return files[found[0]]()
 
 
@@ -145,7 +145,7 @@ def _copy(parts: Iterator[bytes], keyring: Keyring | None) -> IO[bytes]:
             copy.close()
         if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
             text = f"no space for a copy of the snapshot in {tempfile.gettempdir()}; set TMPDIR to another directory"
-            raise SnapshotDamagedError(text) from error
+            raise SnapshotCorruptError(text) from error
         raise
     return copy
 
@@ -155,15 +155,15 @@ def _explained(name: str, kind: str) -> Iterator[None]:
     """Explain the errors of the libraries, which have no common class."""
     try:
         yield
-    except MissingKeyError, SnapshotDamagedError:
+    except MissingKeyError, SnapshotCorruptError:
         raise
     except RuntimeError as error:  # zipfile raises this for a password, or for a compression method that Python lacks.
         why = "it is encrypted" if "encrypted" in str(error) else error
-        raise SnapshotDamagedError(f"cannot read the {kind} file {name}: {why}; unpack it first") from error
+        raise SnapshotCorruptError(f"cannot read the {kind} file {name}: {why}; unpack it first") from error
     except Exception as error:
         # EINVAL comes from a seek to a wrong offset.
         if isinstance(error, OSError) and error.errno not in (None, errno.EINVAL):
             raise
         if "requires too much memory" in str(error):  # The file is intact, but was made with zstd --long.
-            raise SnapshotDamagedError(f"cannot read the {kind} file {name}: {error}; unpack it first") from error
-        raise SnapshotDamagedError(f"the {kind} file {name} is damaged or incomplete: {error}") from error
+            raise SnapshotCorruptError(f"cannot read the {kind} file {name}: {error}; unpack it first") from error
+        raise SnapshotCorruptError(f"the {kind} file {name} is damaged or incomplete: {error}") from error

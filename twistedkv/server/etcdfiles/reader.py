@@ -17,7 +17,7 @@ from dataclasses import replace
 from twistedkv.raft.messages import ConfState, SnapshotMeta
 from twistedkv.scheduling.slices import Steps
 from twistedkv.server.etcdfiles.bbolt import ByteSource
-from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotCorruptError
 from twistedkv.state.apply import META_SERIES
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.v2.records import load_or_create
@@ -36,7 +36,7 @@ class SnapshotReader:
         v2_text: the message's data; empty if there is no v2 store, which never happens with etcd.
 
     Raises:
-        SnapshotDamagedError: the snapshot is corrupt.
+        SnapshotCorruptError: the snapshot is corrupt.
     """
 
     def __init__(self, data: ByteSource, meta: SnapshotMeta, v2_text: bytes) -> None:
@@ -50,7 +50,7 @@ class SnapshotReader:
         try:
             facts, v2_store = decode(v2_text)
         except ValueError as error:
-            raise SnapshotDamagedError(f"the message's v2 store cannot be read: {error}") from error
+            raise SnapshotCorruptError(f"the message's v2 store cannot be read: {error}") from error
         membership = self._merge(facts.membership, meta.conf_state)
         version = facts.cluster_version or self._file.cluster_version
         self._cluster = ClusterPart(meta, membership, version, v2_store)
@@ -63,7 +63,7 @@ class SnapshotReader:
                 then skipped, because parsing them costs as much as writing them to the database.
 
         Raises:
-            SnapshotDamagedError: the snapshot is corrupt.
+            SnapshotCorruptError: the snapshot is corrupt.
         """
         for _ in self._file.batches(self._cluster, {}, with_rows=not (is_intact and self._file.has_checked_rows)):
             yield
@@ -75,7 +75,7 @@ class SnapshotReader:
             marks: additional records for ``Bucket.META``.
 
         Raises:
-            SnapshotDamagedError: the snapshot is corrupt; may be raised after some batches.
+            SnapshotCorruptError: the snapshot is corrupt; may be raised after some batches.
         """
         series = {META_SERIES: self._file.series.encode()} if self._file.series else {}
         return self._file.batches(self._cluster, {**series, **marks})
@@ -85,9 +85,9 @@ class SnapshotReader:
         index, term = self._file.index, self._file.term
         if index != meta.index:
             where = "behind" if index < meta.index else "ahead of"
-            raise SnapshotDamagedError(f"the database is at index {index}, {where} the message's {meta.index}")
+            raise SnapshotCorruptError(f"the database is at index {index}, {where} the message's {meta.index}")
         if term not in (None, meta.term):
-            raise SnapshotDamagedError(f"the database is of term {term} and the message of term {meta.term}")
+            raise SnapshotCorruptError(f"the database is of term {term} and the message of term {meta.term}")
 
     def _merge(self, described: Membership, state: ConfState) -> Membership:
         """The members named in the message, with their details from the JSON and the database."""
@@ -97,7 +97,7 @@ class SnapshotReader:
             also = stored.get(member_id)
             member = described.members.get(member_id, also)
             if member is None or not member.peer_urls:
-                raise SnapshotDamagedError(
+                raise SnapshotCorruptError(
                     f"member {member_id:x} is in the message, but neither in the JSON nor in the database"
                 )
             if also is not None:
@@ -105,11 +105,11 @@ class SnapshotReader:
                 member = replace(member, name=name, client_urls=client_urls)
             members[member_id] = member
         for member_id in sorted(described.members.keys() - members.keys()):
-            raise SnapshotDamagedError(f"member {member_id:x} is in the JSON, but not in the message")
+            raise SnapshotCorruptError(f"member {member_id:x} is in the JSON, but not in the message")
         merged = Membership(members, self._file.removed_members() | described.removed)
         wanted = ConfState(tuple(sorted(state.voters)), tuple(sorted(state.learners)))
         if merged.conf_state() != wanted or state.voters_outgoing or state.learners_next or not state.voters:
-            raise SnapshotDamagedError(f"the members differ from those in the message: {state}")
+            raise SnapshotCorruptError(f"the members differ from those in the message: {state}")
         if both := sorted(merged.removed & members.keys()):
-            raise SnapshotDamagedError(f"member {both[0]:x} is listed as both current and removed")
+            raise SnapshotCorruptError(f"member {both[0]:x} is listed as both current and removed")
         return merged

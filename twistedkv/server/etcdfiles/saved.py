@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 import google_crc32c
 
 from twistedkv.errors import CompactedError, FutureRevisionError
-from twistedkv.server.etcdfiles.database import KEYS, EtcdFile, SnapshotDamagedError, parse_rows
+from twistedkv.server.etcdfiles.database import KEYS, EtcdFile, SnapshotCorruptError, parse_rows
 from twistedkv.storage.backend import main_of
 from twistedkv.storage.encryption.scratch import open_content
 from twistedkv.storage.mvcc.encoding import interleaved
@@ -47,13 +47,13 @@ def verify_checksum(path: Path, progress: OnProgress) -> None:
     """Compare a file with the checksum at its end.
 
     Raises:
-        SnapshotDamagedError: they differ, or the file has no checksum.
+        SnapshotCorruptError: they differ, or the file has no checksum.
         OSError: the file cannot be read.
     """
     with open_content(path) as file:
         total = file.seek(0, os.SEEK_END) - _DIGEST_BYTES
     if total % _SECTOR_BYTES:
-        raise SnapshotDamagedError(
+        raise SnapshotCorruptError(
             "snapshot missing hash but --skip-hash-check=false; a file from a data directory has none"
         )
     digest = hashlib.sha256()
@@ -67,14 +67,14 @@ def verify_checksum(path: Path, progress: OnProgress) -> None:
         expected = file.read()
     if digest.digest() != expected:
         difference = f"expected sha256 {expected.hex()}, got {digest.hexdigest()}"
-        raise SnapshotDamagedError(f"{difference}; the file is damaged, so use another backup")
+        raise SnapshotCorruptError(f"{difference}; the file is damaged, so use another backup")
 
 
 def snapshot_status(file: EtcdFile, progress: OnProgress) -> SnapshotStatus:
     """Read a whole database for its status. Needs memory for all keys, but not for their values.
 
     Raises:
-        SnapshotDamagedError: it is corrupt.
+        SnapshotCorruptError: it is corrupt.
     """
     crc, revision, done = 0, 0, 0
     live: set[bytes] = set()
@@ -101,7 +101,7 @@ def hash_kv_of(file: EtcdFile, revision: int = 0) -> HashKV:
 
     Raises:
         CompactedError, FutureRevisionError: the file does not have this revision.
-        SnapshotDamagedError: the file is corrupt.
+        SnapshotCorruptError: the file is corrupt.
     """
     current = revision_of(file)
     if revision > current:

@@ -19,7 +19,7 @@ from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.pb.raft_pb2 import HardState as EncodedHardState
 from twistedkv.raft.messages import Entry, HardState
 from twistedkv.raft.wire import decode_entry
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import SnapshotCorruptError
 
 _METADATA, _ENTRY, _HARD_STATE, _CHECKSUM = 1, 2, 3, 4  # The types of records. Type 5 marks a snapshot.
 
@@ -44,7 +44,7 @@ def read_wal(directory: Path, after: int, keep: Callable[[Entry], Entry]) -> Etc
         keep: returns what to keep of an entry in memory.
 
     Raises:
-        SnapshotDamagedError: the log is corrupt or incomplete.
+        SnapshotCorruptError: the log is corrupt or incomplete.
         OSError: the log cannot be read.
     """
     wal = EtcdWAL()
@@ -57,11 +57,11 @@ def read_wal(directory: Path, after: int, keep: Callable[[Entry], Entry]) -> Etc
         elif kind == _ENTRY and (entry := decode_entry(data)).index > after:
             expected = after + len(wal.entries) + 1
             if entry.index > expected:
-                raise SnapshotDamagedError(f"the log in {directory} has no entry {expected}")
+                raise SnapshotCorruptError(f"the log in {directory} has no entry {expected}")
             del wal.entries[entry.index - after - 1 :]  # A new leader has replaced any entries from this index on.
             wal.entries.append(keep(entry))
     if not wal.metadata.NodeID:
-        raise SnapshotDamagedError(f"{directory} has no write-ahead log of etcd; if it is elsewhere, set --wal-dir")
+        raise SnapshotCorruptError(f"{directory} has no write-ahead log of etcd; if it is elsewhere, set --wal-dir")
     return wal
 
 
@@ -86,7 +86,7 @@ def _records(files: Sequence[Path]) -> Iterator[tuple[int, bytes]]:
             if not record.type or record.crc != checksum:
                 if path == files[-1] and (end > len(content) or _is_torn(content, start, end)):
                     return
-                raise SnapshotDamagedError(f"{path} is damaged at offset {start}")
+                raise SnapshotCorruptError(f"{path} is damaged at offset {start}")
             yield record.type, record.data
 
 

@@ -30,7 +30,7 @@ from twistedkv.storage.mvcc.store import META_COMPACTED, META_REVISION
 from twistedkv.storage.paging import scan_page
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.reader import SQLReader
-from twistedkv.storage.wal.format import RecoveredLog, WALDamagedError
+from twistedkv.storage.wal.format import RecoveredLog, WALCorruptError
 
 OnRevision = Callable[[int, int], None]  # It is called with the revision reached so far, and the last revision.
 
@@ -148,7 +148,7 @@ def _check_wal(name: str, reader: SQLReader, faults: FaultCollector, keyring: Ke
     """
     try:
         wal = reader.wal(keyring)
-    except WALDamagedError as error:
+    except WALCorruptError as error:
         faults.add(RepairAction.REPLACE, f"raft_log: row {error.offset}: {error.reason}")
         return
     if wal is None:

@@ -50,10 +50,10 @@ class FaultCollector:
 
     def lines(self) -> list[str]:
         """The text for the operator: the faults, each group followed by its repair."""
-        is_damaged = RepairAction.REPLACE in self._texts
+        is_corrupt = RepairAction.REPLACE in self._texts
         groups: dict[RepairAction, list[str]] = {}
         for repair, texts in self._texts.items():
-            advised = RepairAction.REPLACE if is_damaged and repair in _LESSER else repair
+            advised = RepairAction.REPLACE if is_corrupt and repair in _LESSER else repair
             group = groups.setdefault(advised, [])
             group += [f"- {text}" for text in texts]
             more = self._counts[repair] - len(texts)

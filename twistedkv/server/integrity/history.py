@@ -51,14 +51,14 @@ class HistoryCheck:
             self._check_order(packed)
             self._last = packed
             if not _is_well_formed(row):
-                self._damaged(row, "contradicts itself")
+                self._report_corrupt(row, "contradicts itself")
                 continue
             if not key:
                 continue  # A row without a key only raises the revision.
             before = live.get(key)
             if tombstone:
                 if before is None and packed > border:
-                    self._damaged(row, "deletes a key that does not exist")
+                    self._report_corrupt(row, "deletes a key that does not exist")
                 live.pop(key, None)
                 continue
             if before is not None:
@@ -68,7 +68,7 @@ class HistoryCheck:
             else:
                 expected = version, create_revision  # Earlier rows were compacted.
             if (version, create_revision) != expected:
-                self._damaged(
+                self._report_corrupt(
                     row,
                     f"has version {version} and create revision {create_revision} instead of {expected[0]} and "
                     f"{expected[1]}",
@@ -111,7 +111,7 @@ class HistoryCheck:
         what = f"revision {first} is" if first == last else f"revisions {first} to {last} are"
         self._faults.add(RepairAction.REPLACE, f"revisions: {what} missing")
 
-    def _damaged(self, row: RevisionRow, what: str) -> None:
+    def _report_corrupt(self, row: RevisionRow, what: str) -> None:
         self._faults.add(
             RepairAction.REPLACE, f"revisions: revision {main_of(row.revision)} of key {shown(row.key)} {what}"
         )

@@ -45,18 +45,18 @@ _NUMBERS: Final = {  # The decimal numbers in Bucket.META, each with its maximum
 
 def check_records(records: Records, faults: FaultCollector) -> None:
     """Check all buckets, each by itself and against the others."""
-    damaged = set()
+    corrupt = set()
     for bucket, decode in DECODERS.items():
         for key, value in records[bucket].items():
             try:
                 decode(key, value)
             except (DecodeError, ValueError, RecursionError) as error:
-                damaged.add(bucket)
+                corrupt.add(bucket)
                 reason = " ".join(str(error).split())
                 faults.add(RepairAction.REPLACE, f"{bucket.value}: the record {shown(key)} cannot be read: {reason}")
-    if Bucket.META not in damaged:
+    if Bucket.META not in corrupt:
         _check_marks(records[Bucket.META], faults)
-    if not damaged & {Bucket.META, Bucket.MEMBERS, Bucket.MEMBERS_REMOVED, Bucket.CLUSTER}:
+    if not corrupt & {Bucket.META, Bucket.MEMBERS, Bucket.MEMBERS_REMOVED, Bucket.CLUSTER}:
         _check_cluster(records, faults)
 
 

@@ -18,7 +18,7 @@ from twistedkv.config.options import Config
 from twistedkv.errors import MustStopError
 from twistedkv.raft.messages import Snapshot
 from twistedkv.scheduling.slices import Steps
-from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotCorruptError
 from twistedkv.server.etcdfiles.reader import SnapshotReader
 from twistedkv.server.etcdfiles.writer import crc32c_of
 from twistedkv.state.apply import CLUSTER_VERSION, DOWNGRADE, FEATURE_LEVEL, Alarms, LoadedState
@@ -125,12 +125,12 @@ def check_snapshot_file(snapshot: Snapshot, path: Path, crc32c: int | None) -> S
         crc32c: the file's checksum; ``None`` if the sender, such as etcd, did not give one.
 
     Raises:
-        SnapshotDamagedError: the snapshot is corrupt.
+        SnapshotCorruptError: the snapshot is corrupt.
         OSError: the file cannot be read.
     """
     with open_content(path) as file:
         if crc32c is not None and (found := (yield from crc32c_of(file))) != crc32c:
-            raise SnapshotDamagedError(f"the database has the checksum {found:08x} and was sent with {crc32c:08x}")
+            raise SnapshotCorruptError(f"the database has the checksum {found:08x} and was sent with {crc32c:08x}")
         yield from SnapshotReader(_Content(file), snapshot.meta, snapshot.data).examine(is_intact=crc32c is not None)
 
 
@@ -142,7 +142,7 @@ def read_snapshot(path: Path, snapshot: Snapshot, marks: Mapping[bytes, bytes]) 
     that use both would mix two states.
 
     Raises:
-        SnapshotDamagedError, OSError: see :func:`check_snapshot_file`; also while iterating.
+        SnapshotCorruptError, OSError: see :func:`check_snapshot_file`; also while iterating.
     """
     with open_content(path) as file:
         yield SnapshotReader(_Content(file), snapshot.meta, snapshot.data).batches(marks)
@@ -153,7 +153,7 @@ def open_etcd_file(path: Path) -> Iterator[EtcdFile]:
     """Open an etcd database file, such as a saved snapshot.
 
     Raises:
-        SnapshotDamagedError, OSError: see :class:`EtcdFile`; also while reading.
+        SnapshotCorruptError, OSError: see :class:`EtcdFile`; also while reading.
     """
     with open_content(path) as file:
         yield EtcdFile(_Content(file))

@@ -15,7 +15,7 @@ from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.raft.messages import HardState, SnapshotMeta
 from twistedkv.server.bootstrap.firststart import create_wal
 from twistedkv.server.bootstrap.plan import BootstrapPlan
-from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotCorruptError
 from twistedkv.server.etcdfiles.saved import OnProgress
 from twistedkv.server.ids import new_history, owner_records
 from twistedkv.state.cluster.members import Membership
@@ -74,7 +74,7 @@ def begin_anew(plan: BootstrapPlan, source: MemberDataSource, bump_revision: int
         bump_revision: also raises the index of the v2 store, which clients remember as they do revisions.
 
     Raises:
-        SnapshotDamagedError: the v2 keys in ``source`` are corrupt.
+        SnapshotCorruptError: the v2 keys in ``source`` are corrupt.
     """
     members = Membership()
     for entry in plan.entries:
@@ -83,7 +83,7 @@ def begin_anew(plan: BootstrapPlan, source: MemberDataSource, bump_revision: int
     v2_store = source.v2_store()
     v2_store.index += bump_revision
     if v2_store.index > _MAX_V2_INDEX:
-        raise SnapshotDamagedError(f"v2 index {v2_store.index} would be too high; the highest is {_MAX_V2_INDEX}")
+        raise SnapshotCorruptError(f"v2 index {v2_store.index} would be too high; the highest is {_MAX_V2_INDEX}")
     create_nodes(v2_store, members, "")
     return plan._replace(entries=()), ClusterPart(meta, members, "", v2_store)
 
@@ -92,7 +92,7 @@ def try_restore(file: EtcdFile, progress: OnProgress) -> None:
     """Convert a file as a restore does, but write nothing.
 
     Raises:
-        SnapshotDamagedError: a restore would reject it.
+        SnapshotCorruptError: a restore would reject it.
     """
     _, cluster = begin_anew(BootstrapPlan(0, 0, (), HardState(), {}), file, 0)
     for _batch in observed(file.batches(cluster, {}), file.size_bytes, progress):
@@ -120,7 +120,7 @@ def write_member(
 
     Raises:
         BackendError: the database cannot be written.
-        SnapshotDamagedError: the file is corrupt.
+        SnapshotCorruptError: the file is corrupt.
         OSError, WALError: the file cannot be read, or the WAL cannot be written.
     """
     plan = plan._replace(history=new_history())

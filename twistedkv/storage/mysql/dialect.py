@@ -52,7 +52,7 @@ MEASURE_BYTES = 1 << 20
 FRAGMENT_BYTES = 1 << 20
 
 # The numbers are the same in MySQL and MariaDB, unless noted; MariaDB's perror prints their names and texts.
-DAMAGE = {
+CORRUPTION = {
     1033: "ER_NOT_FORM_FILE",
     1034: "ER_NOT_KEYFILE",
     1146: "ER_NO_SUCH_TABLE",
@@ -68,7 +68,7 @@ DAMAGE = {
 READ_ERROR = 1024  # ER_ERROR_ON_READ
 # The text of ER_GET_ERRNO has an error number of the engine or the system, which may mean a full disk.
 ENGINE_ERROR = 1030
-ENGINE_DAMAGE = (126, 127, 180)  # These mean a corrupt index, a corrupt file, and a corrupt index in InnoDB.
+ENGINE_CORRUPTION = (126, 127, 180)  # These mean a corrupt index, a corrupt file, and a corrupt index in InnoDB.
 # This error is recognized by its text, because MariaDB's number for it means "out of memory" in MySQL.
 NO_TABLESPACE = "Tablespace is missing"
 # This is in the names of the server's temporary tables, which it reports as corrupt if tmpdir is full.
@@ -467,10 +467,10 @@ class MySQL(DirectDialect):
         return number in advice.OUTAGES or isinstance(error, InterfaceError)
 
     def is_damage(self, cause: BaseException | None) -> bool:
-        if advice.number_of(cause) in DAMAGE:
+        if advice.number_of(cause) in CORRUPTION:
             return TEMPORARY_TABLE not in str(cause)
         engine_error = _engine_error(cause)
-        return engine_error in ENGINE_DAMAGE or (engine_error != 0 and NO_TABLESPACE in str(cause))
+        return engine_error in ENGINE_CORRUPTION or (engine_error != 0 and NO_TABLESPACE in str(cause))
 
     def is_read_error(self, cause: BaseException | None) -> bool:
         return advice.number_of(cause) == READ_ERROR or _engine_error(cause) == errno.EIO

@@ -43,14 +43,14 @@ ADVICE_BY_TEXT = (
         "as their owner, run for each table of the member: ALTER TABLE … OWNER TO {user}",
     ),
 )
-DAMAGED = "its disk may be faulty; restore a backup, or replace this member of the cluster"
+CORRUPT = "its disk may be faulty; restore a backup, or replace this member of the cluster"
 ADVICE = {  # The keys are SQLSTATE codes.
     "25006": "name the primary server in --storage, and check its default_transaction_read_only",
     # Without USAGE on a schema, the server does not even find the schema.
     "3F000": "create the schema that search_path names, or run GRANT CREATE, USAGE ON SCHEMA … TO {user}",
     "53100": "make room on the disk of the database server",
-    "XX001": DAMAGED,
-    "XX002": DAMAGED,
+    "XX001": CORRUPT,
+    "XX002": CORRUPT,
 }
 
 

@@ -87,7 +87,7 @@ TABLE_WAIT_S = 5.0  # How long to wait for a table that another session has lock
 WHOLE_TABLE_WAIT_S = 2.5
 STATE_SILENCE_S = 10  # See _END_IF_SILENT.
 LOCK_NOT_AVAILABLE = "55P03"  # This constant and the next three are SQLSTATE codes.
-DAMAGE = ("XX001", "XX002", "42P01")  # data_corrupted, index_corrupted, undefined_table
+CORRUPTION = ("XX001", "XX002", "42P01")  # data_corrupted, index_corrupted, undefined_table
 IO_ERROR = "58030"
 UNDEFINED_FILE = "58P01"
 # A missing library or an unmounted tablespace has that state, too. The path is the same in all languages.
@@ -504,7 +504,7 @@ class PostgreSQL(SeekingDialect):
 
     def is_damage(self, cause: BaseException | None) -> bool:
         state = getattr(cause, "sqlstate", None)
-        return state in DAMAGE or (state == UNDEFINED_FILE and TABLE_FILE.search(str(cause)) is not None)
+        return state in CORRUPTION or (state == UNDEFINED_FILE and TABLE_FILE.search(str(cause)) is not None)
 
     def is_read_error(self, cause: BaseException | None) -> bool:
         return getattr(cause, "sqlstate", None) == IO_ERROR

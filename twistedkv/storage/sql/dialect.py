@@ -298,7 +298,7 @@ class Dialect(ABC):
         """Read the member's WAL after :meth:`begin_reading`. Returns None if this type of database cannot store one.
 
         Raises:
-            WALDamagedError: rows are missing or corrupt. The message begins with ``name``.
+            WALCorruptError: rows are missing or corrupt. The message begins with ``name``.
         """
         return None
 

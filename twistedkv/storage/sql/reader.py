@@ -76,7 +76,7 @@ class SQLReader:
         """The member's WAL, if it is in this database.
 
         Raises:
-            WALDamagedError: rows are missing or corrupt.
+            WALCorruptError: rows are missing or corrupt.
         """
         if WAL_TABLE not in self._tables:
             return None

@@ -417,11 +417,11 @@ def has_columns(connection: Connection, name: str, columns: Iterable[str]) -> bo
 
 def _name_in_use(connection: Connection, name: str) -> BackendError:
     # In a member's own file, a corrupt name of one of these tables or their columns looks the same.
-    may_be_damage = name in (revisions.name, schema_version.name) and not dialect_of(connection).is_remote
+    may_be_corrupt = name in (revisions.name, schema_version.name) and not dialect_of(connection).is_remote
     if name in metadata.tables and has_columns(connection, name, columns_of(metadata.tables[name])):
         # The table has a member's columns, so the member's other tables may have been dropped.
-        may_be_damage |= name != schema_version.name
-    return (DamagedError if may_be_damage else BackendError)(
+        may_be_corrupt |= name != schema_version.name
+    return (DamagedError if may_be_corrupt else BackendError)(
         f"{_display_url(connection)}: another program has a table or view with the name {name}",
         advice="give the member a database of its own, or, if this is a copy of a member's database, restore it again "
         "with all tables",

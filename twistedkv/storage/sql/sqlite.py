@@ -74,7 +74,7 @@ FAILED_SYNCS = (sqlite3.SQLITE_IOERR_FSYNC, sqlite3.SQLITE_IOERR_DIR_FSYNC)
 # Within a statement, SQLite reports EIO as SQLITE_CORRUPT instead; SQLiteFiles.check_readable() tells them apart.
 FAILED_READS = (sqlite3.SQLITE_IOERR_READ, sqlite3.SQLITE_IOERR_FSTAT, sqlite3.SQLITE_IOERR | 33 << 8)  # CORRUPTFS
 INCREMENTAL = 2  # The auto_vacuum mode that releases free pages on request.
-DAMAGE_SHOWN = 5  # The integrity check of damage() reports at most this many problems.
+CORRUPTION_SHOWN = 5  # The integrity check of damage() reports at most this many problems.
 PAGES_MOVED = 1000  # One call of defragment() moves this many pages, which takes about 20 ms.
 
 MAGIC = b"SQLite format 3\0"  # https://www.sqlite.org/fileformat.html#the_database_header
@@ -89,7 +89,13 @@ ADVICE = {  # The keys are error codes without their upper bits, which only add 
     sqlite3.SQLITE_READONLY: NOT_WRITABLE,
 }
 # Errors without a code of their own that a flipped bit causes: in the type of a field, in the schema, or in the header.
-DAMAGE = ("Could not decode to UTF-8", "no such column", "no such table", "has no column", "unsupported file format")
+CORRUPTION = (
+    "Could not decode to UTF-8",
+    "no such column",
+    "no such table",
+    "has no column",
+    "unsupported file format",
+)
 ERRNO_ADVICE = {errno.ENOENT: "create the directory first", errno.ENOSPC: ADVICE[sqlite3.SQLITE_FULL]}
 
 _VISIT = (
@@ -294,7 +300,7 @@ class SQLite(SeekingDialect):
 
     def damage(self, connection: Connection, tables: Sequence[str]) -> list[str]:
         try:
-            found = connection.exec_driver_sql(f"PRAGMA integrity_check({DAMAGE_SHOWN})").scalars().all()
+            found = connection.exec_driver_sql(f"PRAGMA integrity_check({CORRUPTION_SHOWN})").scalars().all()
         except DatabaseError as error:  # With some corruption, the check fails instead of describing it.
             if getattr(error.orig, "sqlite_errorcode", 0) & 0xFF != sqlite3.SQLITE_CORRUPT:
                 raise
@@ -302,14 +308,14 @@ class SQLite(SeekingDialect):
         if found != ["ok"]:
             return [" ".join(line.split()) for line in found]
         # Any column can hold any type, so a key or value may have become a text when somebody changed it with SQL.
-        damaged = []
+        corrupt = []
         for table in tables:
             for _, column, declared, *_ in connection.exec_driver_sql(f'PRAGMA table_info("{table}")').all():
                 expected = {"BLOB": "blob", "TEXT": "text"}.get(declared, "integer")
                 wrong = f"SELECT 1 FROM \"{table}\" WHERE typeof(\"{column}\") NOT IN ('{expected}', 'null') LIMIT 1"
                 if connection.exec_driver_sql(wrong).first():
-                    damaged.append(f"{table}: the column {column} has values that are not of type {expected}")
-        return damaged
+                    corrupt.append(f"{table}: the column {column} has values that are not of type {expected}")
+        return corrupt
 
     def stored_bytes(self, connection: Connection) -> int:
         page_bytes, pages = (
@@ -417,7 +423,7 @@ class SQLite(SeekingDialect):
             or isinstance(cause, UnicodeDecodeError)
             or code == sqlite3.SQLITE_CONSTRAINT_PRIMARYKEY  # Only this member writes, and it writes each row once.
             # A message that begins with "error in" is about a user's view.
-            or (any(text in str(cause) for text in DAMAGE) and not str(cause).startswith("error in"))
+            or (any(text in str(cause) for text in CORRUPTION) and not str(cause).startswith("error in"))
         )
 
     def is_read_error(self, cause: BaseException | None) -> bool:

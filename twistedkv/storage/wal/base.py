@@ -120,7 +120,7 @@ class WALLocation(WALStorage):
 
         Raises:
             FileNotFoundError: there is no WAL.
-            WALDamagedError: the WAL is corrupt.
+            WALCorruptError: the WAL is corrupt.
             BackendError, WALError: it cannot be read, or another process uses it.
         """
 

@@ -16,7 +16,7 @@ _UNFINISHED: Final = ".new"
 
 
 class WALDirectory(WALLocation):
-    """A WAL on the local disk. For ``skip_damaged_end``, see :meth:`WAL.open`."""
+    """A WAL on the local disk. For ``skip_corrupt_end``, see :meth:`WAL.open`."""
 
     def __init__(
         self,
@@ -24,13 +24,13 @@ class WALDirectory(WALLocation):
         disk: Disk,
         keyring: Keyring | None,
         *,
-        skip_damaged_end: bool = False,
+        skip_corrupt_end: bool = False,
         memory: MemoryLimit = UNLIMITED,
     ) -> None:
         self.keyring = keyring
         self.path = path
         self._disk = disk
-        self._skip_damaged_end = skip_damaged_end
+        self._skip_corrupt_end = skip_corrupt_end
         self._memory = memory
         self._segment_bytes = memory.scaled(SEGMENT_BYTES)  # A start reads a whole segment at a time.
 
@@ -39,7 +39,7 @@ class WALDirectory(WALLocation):
 
     def with_keyring(self, keyring: Keyring | None) -> WALDirectory:
         return WALDirectory(
-            self.path, self._disk, keyring, skip_damaged_end=self._skip_damaged_end, memory=self._memory
+            self.path, self._disk, keyring, skip_corrupt_end=self._skip_corrupt_end, memory=self._memory
         )
 
     def exists(self) -> bool:
@@ -84,7 +84,7 @@ class WALDirectory(WALLocation):
             segment_bytes=self._segment_bytes,
             data_after=index,
             disk=self._disk,
-            skip_damaged_end=self._skip_damaged_end,
+            skip_corrupt_end=self._skip_corrupt_end,
             keyring=self.keyring,
         )
 

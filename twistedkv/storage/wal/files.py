@@ -50,7 +50,7 @@ from twistedkv.storage.wal.format import (
     RecoveredLog,
     SegmentEnd,
     SegmentName,
-    WALDamagedError,
+    WALCorruptError,
     WALError,
     WALRecovery,
     encode_prologue,
@@ -62,10 +62,10 @@ from twistedkv.storage.wal.format import (
 
 __all__ = [
     "WAL",
-    "DamagedEndError",
+    "CorruptEndError",
     "DiskFullError",
     "RecoveredLog",
-    "WALDamagedError",
+    "WALCorruptError",
     "WALError",
     "WALFailedError",
 ]
@@ -82,7 +82,7 @@ _TEMPORARY = ".tmp"
 _log = Logger()
 
 
-class DamagedEndError(WALError):
+class CorruptEndError(WALError):
     """The last record was written completely, and has been corrupted since. All records before it can be read."""
 
     def __init__(self, path: Path, offset: int) -> None:
@@ -191,7 +191,7 @@ class WAL(DurableWAL):
         segment_bytes: int = SEGMENT_BYTES,
         disk: Disk | None = None,
         nonce: Callable[[], bytes] = lambda: os.urandom(8),
-        skip_damaged_end: bool = False,
+        skip_corrupt_end: bool = False,
         data_after: int = 0,
         keyring: Keyring | None,
     ) -> tuple[WAL, RecoveredLog]:
@@ -199,23 +199,23 @@ class WAL(DurableWAL):
         sync.
 
         Args:
-            skip_damaged_end: treat a corrupt last record like a torn one.
+            skip_corrupt_end: treat a corrupt last record like a torn one.
             data_after: see :class:`~twistedkv.storage.wal.format.WALContents`.
 
         Raises:
             FileNotFoundError: there is no WAL.
-            DamagedEndError: the last record is corrupt, other than by a torn write.
-            WALDamagedError: another part of the WAL is corrupt.
+            CorruptEndError: the last record is corrupt, other than by a torn write.
+            WALCorruptError: another part of the WAL is corrupt.
             WALError: another process has the WAL open.
         """
         if not cls.exists(directory):
             raise FileNotFoundError(f"{directory} does not contain a write-ahead log")
         wal = cls(directory, b"", segment_bytes, disk or Disk(), nonce, keyring)
         try:
-            return wal, wal._recover(skip_damaged_end, data_after)
-        except WALDamagedError as error:
+            return wal, wal._recover(skip_corrupt_end, data_after)
+        except WALCorruptError as error:
             wal._abandon()
-            raise WALDamagedError(str(directory / error.name), error.offset, error.reason) from None
+            raise WALCorruptError(str(directory / error.name), error.offset, error.reason) from None
         except BaseException as error:
             wal._abandon()
             if isinstance(error, OSError) and error.errno == errno.EIO:
@@ -355,7 +355,7 @@ class WAL(DurableWAL):
         add_segment(self._segments, _Segment(name, os.fstat(fd)), self._last_index)
         self.bytes_written += used
 
-    def _recover(self, skip_damaged_end: bool, data_after: int) -> RecoveredLog:
+    def _recover(self, skip_corrupt_end: bool, data_after: int) -> RecoveredLog:
         self._is_tidy = False
         names = sorted(name for name in map(SegmentName.parse, os.listdir(self._directory)) if name)
         drop_cache(self._directory / str(names[-1]))
@@ -368,8 +368,8 @@ class WAL(DurableWAL):
             recovery.read(name, read_written(path), is_last=name is names[-1], whole=path.read_bytes)
         recovered = recovery.finish()
         end, path = recovery.ends[-1], self._directory / str(names[-1])
-        if end.is_damaged and not skip_damaged_end:
-            raise DamagedEndError(path, end.offset)
+        if end.is_corrupt and not skip_corrupt_end:
+            raise CorruptEndError(path, end.offset)
         if end.torn_bytes:
             _log.warn(
                 "{path}: offset {offset}: dropping {size} bytes after entry {index}, {what}",
@@ -377,7 +377,7 @@ class WAL(DurableWAL):
                 offset=end.offset,
                 size=end.torn_bytes,
                 index=recovered.last_index,
-                what="a damaged record" if end.is_damaged else "which look like a write that a crash has interrupted",
+                what="a damaged record" if end.is_corrupt else "which look like a write that a crash has interrupted",
             )
         recovered.written_s = path.stat().st_mtime
         self._key_ids = recovery.contents.key_ids

@@ -90,7 +90,7 @@ class WALError(Exception):
     """The WAL on disk cannot be used. The message is for the operator."""
 
 
-class WALDamagedError(WALError):
+class WALCorruptError(WALError):
     """The WAL is corrupt, other than by a torn write at its end."""
 
     def __init__(self, name: str, offset: int, reason: str) -> None:
@@ -147,7 +147,7 @@ class SegmentEnd(NamedTuple):
     chain: int  # The chain value after the last valid record.
     highest_index: int  # The highest index of the segment's entries, or 0 if it has none.
     torn_bytes: int  # The number of bytes after offset, without the zeros at the end.
-    is_damaged: bool = False  # Whether these bytes are corrupt, because a crash cannot have left them.
+    is_corrupt: bool = False  # Whether these bytes are corrupt, because a crash cannot have left them.
 
 
 def encode_segment_header(name: SegmentName, nonce: bytes, previous: int) -> bytes:
@@ -345,7 +345,7 @@ class WALRecovery:
 
     Only the last segment may have a torn end. Because every record is durable before the next one is written, a valid
     record after a corrupt one means that the corrupt one was once complete: that is an error. The caller decides
-    whether a corrupt last record is an error: see :attr:`SegmentEnd.is_damaged`.
+    whether a corrupt last record is an error: see :attr:`SegmentEnd.is_corrupt`.
     """
 
     def __init__(self, keyring: Keyring | None, data_after: int = 0) -> None:
@@ -360,7 +360,7 @@ class WALRecovery:
                 anything but zeros follows the valid records in ``data``.
 
         Raises:
-            WALDamagedError: this segment or the end of the previous one is corrupt.
+            WALCorruptError: this segment or the end of the previous one is corrupt.
         """
         seed = self._read_header(name, data)
         offset, chain, highest = SEGMENT_HEADER.size, seed, 0
@@ -382,49 +382,49 @@ class WALRecovery:
                 else:
                     raise ValueError(f"unexpected record type {kind}")
             except (ValueError, struct.error) as error:
-                raise WALDamagedError(str(name), offset, str(error)) from None
+                raise WALCorruptError(str(name), offset, str(error)) from None
             offset = start + length + -length % ALIGNMENT
         if offset == SEGMENT_HEADER.size:
-            raise WALDamagedError(str(name), offset, "the segment's first record is damaged")
+            raise WALCorruptError(str(name), offset, "the segment's first record is damaged")
         torn_bytes = _check_end(name, data, offset, seed) if is_last else 0
-        is_damaged = torn_bytes > 0 and _is_corrupt(data, offset, seed)
-        self.ends.append(SegmentEnd(name, seed, offset, chain, highest, torn_bytes, is_damaged))
+        is_corrupt = torn_bytes > 0 and _is_corrupt(data, offset, seed)
+        self.ends.append(SegmentEnd(name, seed, offset, chain, highest, torn_bytes, is_corrupt))
 
     def finish(self) -> RecoveredLog:
         """Return the contents of the WAL, after all segments were read.
 
         Raises:
-            WALDamagedError: entries are missing.
+            WALCorruptError: entries are missing.
         """
         if self.contents.gap:
-            raise WALDamagedError(str(self.ends[0].name), 0, self.contents.gap)
+            raise WALCorruptError(str(self.ends[0].name), 0, self.contents.gap)
         return self.contents.recovered
 
     def _read_header(self, name: SegmentName, data: bytes) -> int:
         """Check that ``data`` is the next segment. Returns its seed."""
         text = str(name)
         if len(data) < SEGMENT_HEADER.size:
-            raise WALDamagedError(text, len(data), "the file ends within the segment header")
+            raise WALCorruptError(text, len(data), "the file ends within the segment header")
         magic, version, check, nonce, sequence, first_index, previous, _ = SEGMENT_HEADER.unpack_from(data)
         if magic != MAGIC:
-            raise WALDamagedError(text, 0, "not a segment of a twistedkv log")
+            raise WALCorruptError(text, 0, "not a segment of a twistedkv log")
         if check != crc32(data[:12] + bytes(4) + data[16 : SEGMENT_HEADER.size]):
-            raise WALDamagedError(text, 0, "the segment header is damaged")
+            raise WALCorruptError(text, 0, "the segment header is damaged")
         if version != VERSION:
-            raise WALDamagedError(text, 8, f"format version {version} is not supported, only {VERSION}")
+            raise WALCorruptError(text, 8, f"format version {version} is not supported, only {VERSION}")
         if (sequence, first_index) != name:
-            raise WALDamagedError(text, 24, f"this is segment {SegmentName(sequence, first_index)}, renamed")
+            raise WALCorruptError(text, 24, f"this is segment {SegmentName(sequence, first_index)}, renamed")
         if self.ends:
             before = self.ends[-1]
             if sequence != before.name.sequence + 1:
                 missing = f"segment {before.name.sequence + 1:016x} is missing"
-                raise WALDamagedError(text, 24, f"{missing} between this one and {before.name}")
+                raise WALCorruptError(text, 24, f"{missing} between this one and {before.name}")
             if previous != before.chain:
-                raise WALDamagedError(str(before.name), before.offset, f"a damaged or missing record; {text} follows")
+                raise WALCorruptError(str(before.name), before.offset, f"a damaged or missing record; {text} follows")
         try:
             self.contents.begin_segment(first_index)
         except ValueError as error:
-            raise WALDamagedError(text, 32, str(error)) from None
+            raise WALCorruptError(text, 32, str(error)) from None
         return crc32(nonce)
 
 
@@ -433,7 +433,7 @@ def _check_end(name: SegmentName, data: bytes, end: int, seed: int) -> int:
     torn_bytes = max(length_without_zeros(data) - end, 0)  # A truncated file may end within that record's padding.
     for offset in range(end + ALIGNMENT, end + torn_bytes, ALIGNMENT):
         if _is_record_header(data, offset, seed):
-            raise WALDamagedError(str(name), end, f"a damaged record, followed by a valid one at offset {offset}")
+            raise WALCorruptError(str(name), end, f"a damaged record, followed by a valid one at offset {offset}")
     return torn_bytes
 
 
@@ -507,7 +507,7 @@ def _next_record(name: SegmentName, data: bytes, offset: int, seed: int, chain: 
         return None
     kind, length, before, after = RECORD_BODY.unpack(body)
     if before != chain:
-        raise WALDamagedError(str(name), offset, "this record does not continue the previous one")
+        raise WALCorruptError(str(name), offset, "this record does not continue the previous one")
     if length > len(data) - start or crc32(memoryview(data)[start : start + length], chain) != after:
         return None
     return kind, length, after

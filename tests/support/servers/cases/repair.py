@@ -13,7 +13,7 @@ SHORT_LOG = ("--snapshot-count=5", "--snapshot-catchup-entries=2")
 class RepairCases:
     """A mixin for a ``ServerCase`` that has the ``url()`` of a database, and can ``execute()`` a statement there."""
 
-    def heal(self, *options: str) -> str:
+    def repair(self, *options: str) -> str:
         """Damage one of two members while the other one is down, and then start that one. Returns the log."""
         cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=QUICK)
         member, other = cluster.members
@@ -40,11 +40,11 @@ class RepairCases:
 
     def test_snapshot(self) -> None:
         """The tables stay until another member has sent the data, because they may be the last copy."""
-        self.assertIn("received a snapshot", self.heal("--snapshot-count=5"))
+        self.assertIn("received a snapshot", self.repair("--snapshot-count=5"))
 
     def test_entries(self) -> None:
         """The same holds if the other member sends its whole log."""
-        self.assertIn("received the beginning of the log", self.heal())
+        self.assertIn("received the beginning of the log", self.repair())
 
     def test_dropped_and_emptied(self) -> None:
         """Tables are lost while the member runs and while it is stopped. Its log is in the same database."""

@@ -32,7 +32,7 @@ from twistedkv.errors import InconsistentDataError, RemovedError, StoppedError
 from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.storage.backend import DatabaseInUseError, DatabaseUnavailableError
 from twistedkv.storage.wal.base import WALMissingError
-from twistedkv.storage.wal.files import WALDamagedError
+from twistedkv.storage.wal.files import WALCorruptError
 
 
 class _Launch(StartupReporter):
@@ -168,7 +168,7 @@ class MemberProcessTests(SynchronousTestCase):
 
     def test_damaged_log(self) -> None:
         """The message says what is damaged, and what to do."""
-        self.start().starting.errback(WALDamagedError("x.wal", 8, "a damaged record"))
+        self.start().starting.errback(WALCorruptError("x.wal", 8, "a damaged record"))
         status, line = self.launch.said[-1]
         self.assertEqual(status, START_FAILED_STATUS)
         self.assertEqual(

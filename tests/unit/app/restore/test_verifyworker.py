@@ -7,7 +7,7 @@ from tests.support.security.pki import real_now
 from tests.unit.app.restore.support import SERIES, BackedUpCase
 from twistedkv.app.pki.files.signing import Issuer
 from twistedkv.app.restore.verifyworker import verify_newest
-from twistedkv.pb.diagnosis_pb2 import Rehearsal
+from twistedkv.pb.diagnosis_pb2 import BackupVerification
 from twistedkv.protocols.tls.issued import CA_NAME, PEM, key_pem
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import Backup, LogSegment
@@ -20,12 +20,14 @@ class VerifyNewestTests(BackedUpCase):
 
     def test_newest_moment(self):
         """The changes after the snapshot are restored, too."""
-        self.assertEqual(self.restored(NEW, OLD), Rehearsal(outcome=Rehearsal.RESTORED, revision=self.revision))
+        self.assertEqual(
+            self.restored(NEW, OLD), BackupVerification(outcome=BackupVerification.RESTORED, revision=self.revision)
+        )
 
     def test_other_key(self):
         """The reason names the key that is missing."""
         result = self.restored(NEW)
-        self.assertEqual(result.outcome, Rehearsal.FAILED)
+        self.assertEqual(result.outcome, BackupVerification.FAILED)
         self.assertIn(keyring(OLD).current, result.reason)
 
     def test_damaged_trust(self):
@@ -33,7 +35,7 @@ class VerifyNewestTests(BackedUpCase):
         file = TrustFile(50, 9, SERIES)
         self.store.write(file.name, [b"damaged"])
         result = self.restored(OLD)
-        self.assertEqual(result.outcome, Rehearsal.FAILED)
+        self.assertEqual(result.outcome, BackupVerification.FAILED)
         self.assertIn(file.name, result.reason)
 
     def test_damage(self):
@@ -41,7 +43,7 @@ class VerifyNewestTests(BackedUpCase):
         for name in (self.named(LogSegment)[-1], self.named(Backup)[-1]):
             self.store.objects[name] = self.store.objects[name][:-9]
             result = self.restored(OLD)
-            self.assertEqual(result.outcome, Rehearsal.FAILED)
+            self.assertEqual(result.outcome, BackupVerification.FAILED)
             self.assertIn(name, result.reason)
 
     def test_unusable_authority(self):
@@ -52,5 +54,5 @@ class VerifyNewestTests(BackedUpCase):
             copy = TrustCopy({}, {"ca.crt": text, "ca.key": key})
             write_trust(BackupArchive(self.store, keyring(OLD)), TrustFile(50, 9, SERIES), copy)
             result = self.restored(OLD)
-            self.assertEqual(result.outcome, Rehearsal.FAILED)
+            self.assertEqual(result.outcome, BackupVerification.FAILED)
             self.assertIn(reason, result.reason)

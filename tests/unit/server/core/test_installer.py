@@ -16,7 +16,7 @@ from twistedkv.pb.rpc_pb2 import CompactionRequest, Compare, PutRequest, Request
 from twistedkv.raft.messages import ConfState, Entry, HardState, Message, MessageType, Snapshot
 from twistedkv.raft.messages import SnapshotMeta as Meta
 from twistedkv.server.core.installer import RETRY_S, finish_installation
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import SnapshotCorruptError
 from twistedkv.server.etcdfiles.writer import CopyKind, StateCopy, copy_state
 from twistedkv.server.ids import META_MEMBER
 from twistedkv.state.apply import META_APPLIED_INDEX, META_INSTALLED
@@ -233,8 +233,8 @@ class SnapshotInstallerTests(SynchronousTestCase):
         (path,) = (self.station.directory / "incoming").iterdir()
         path.write_bytes(path.read_bytes()[:5000])
         self.clock.advance(0)
-        self.assertEqual([type(each) for each in self.station.failures], [SnapshotDamagedError])
-        self.flushLoggedErrors(SnapshotDamagedError)
+        self.assertEqual([type(each) for each in self.station.failures], [SnapshotCorruptError])
+        self.flushLoggedErrors(SnapshotCorruptError)
         self.assertEqual(self.member.state.applier.store.revision, 1)
 
     def test_a_stop_in_a_pause(self) -> None:

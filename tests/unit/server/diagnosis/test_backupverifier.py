@@ -7,7 +7,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from tests.support.members.station import HeldWorker
 from tests.support.members.wires import WiredCase
 from twistedkv.errors import StoppedError
-from twistedkv.pb.diagnosis_pb2 import Rehearsal
+from twistedkv.pb.diagnosis_pb2 import BackupVerification
 from twistedkv.server.diagnosis.backupverifier import DIRECTORY_NAME, HANGS_S, RECENT_S, BackupVerifier
 from twistedkv.state.cluster.levels import level_entry
 
@@ -42,7 +42,7 @@ class SchedulingTests(WiredCase):
 
     def run_verify_worker(self, job, interrupted):
         self.trials.append(job)
-        return Rehearsal(outcome=Rehearsal.RESTORED, revision=len(self.trials))
+        return BackupVerification(outcome=BackupVerification.RESTORED, revision=len(self.trials))
 
     def ask(self, wait_s):
         return Deferred.fromCoroutine(self.service.result(wait_s))
@@ -89,7 +89,7 @@ class SchedulingTests(WiredCase):
         call = self.ask(0)
         self.run_for(HANGS_S)
         last = self.successResultOf(call).last
-        self.assertEqual((last.outcome, bool(last.reason)), (Rehearsal.NOT_TESTED, True))
+        self.assertEqual((last.outcome, bool(last.reason)), (BackupVerification.NOT_TESTED, True))
 
     def test_stop(self):
         """Callers do not keep a member from stopping."""

@@ -32,7 +32,7 @@ from twistedkv.raft.messages import ConfState, SnapshotMeta
 from twistedkv.scheduling.slices import at_once
 from twistedkv.server.etcdfiles import database as etcdfile
 from twistedkv.server.etcdfiles.bbolt import LEAF_BYTES, PAGE_BYTES
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import SnapshotCorruptError
 from twistedkv.server.etcdfiles.reader import SnapshotReader
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED, LoadedState
@@ -194,7 +194,7 @@ class V2StoreTests(SynchronousTestCase):
         """A malformed tree is refused before anything is changed."""
         tree = store_with_keys()
         text = encode(tree).replace(b'"ExpireTime":"2', b'"ExpireTime":"x', 1)
-        error = self.assertRaises(SnapshotDamagedError, reader, buckets(), text=text)
+        error = self.assertRaises(SnapshotCorruptError, reader, buckets(), text=text)
         self.assertIn("the message's v2 store cannot be read: 'x", str(error))
 
 
@@ -267,13 +267,13 @@ class MemberTests(SynchronousTestCase):
             (ConfState((A.id, B.id), (NEW.id,), (A.id,)), "the members differ from those in the message"),
             (ConfState(), "member a1 is in the JSON, but not in the message"),
         ):
-            error = self.assertRaises(SnapshotDamagedError, reader, buckets(), META._replace(conf_state=state))
+            error = self.assertRaises(SnapshotCorruptError, reader, buckets(), META._replace(conf_state=state))
             self.assertIn(text, str(error))
         error = self.assertRaises(
-            SnapshotDamagedError, reader, buckets(), text=text_of(Membership(MEMBERSHIP.members, [A.id]), "")
+            SnapshotCorruptError, reader, buckets(), text=text_of(Membership(MEMBERSHIP.members, [A.id]), "")
         )
         self.assertEqual(str(error), "member a1 is listed as both current and removed")
-        error = self.assertRaises(SnapshotDamagedError, reader, buckets(), text=b"{}")
+        error = self.assertRaises(SnapshotCorruptError, reader, buckets(), text=b"{}")
         self.assertEqual(str(error), "the message's v2 store cannot be read: it has no root")
 
 
@@ -354,7 +354,7 @@ class DamageTests(SynchronousTestCase):
         for text, damage in DAMAGES.items():
             contents = buckets()
             damage(contents)
-            with self.assertRaises(SnapshotDamagedError) as caught:
+            with self.assertRaises(SnapshotCorruptError) as caught:
                 at_once(reader(contents).examine())
             self.assertIn(text, str(caught.exception))
             self.assertEqual(len(str(caught.exception).splitlines()), 1)
@@ -364,7 +364,7 @@ class DamageTests(SynchronousTestCase):
         contents = buckets()
         contents[b"cluster"][b"clusterVersion"] = b"\xff"
         at_once(reader(contents).examine())
-        error = self.assertRaises(SnapshotDamagedError, reader, contents, text=text_of(MEMBERSHIP, ""))
+        error = self.assertRaises(SnapshotCorruptError, reader, contents, text=text_of(MEMBERSHIP, ""))
         self.assertIn("cannot be read", str(error))
 
     def test_keys_that_do_not_ascend(self) -> None:
@@ -373,14 +373,14 @@ class DamageTests(SynchronousTestCase):
         at = data.index(revision(5))
         data[at : at + 17] = revision(1)
         source = SnapshotReader(bytes(data), META, text_of(MEMBERSHIP, ""))
-        error = self.assertRaises(SnapshotDamagedError, at_once, source.examine())
+        error = self.assertRaises(SnapshotCorruptError, at_once, source.examine())
         self.assertEqual(str(error), f"bucket key: {revision(1).hex()} does not come after {revision(2, 1).hex()}")
 
     def test_a_cut_file(self) -> None:
         """A truncated file is refused before anything is read."""
         data = written(buckets())
         for size in (0, 100, PAGE_BYTES, len(data) // 2, len(data) - PAGE_BYTES, len(data) - 1):
-            error = self.assertRaises(SnapshotDamagedError, SnapshotReader, data[:size], META, b"")
+            error = self.assertRaises(SnapshotCorruptError, SnapshotReader, data[:size], META, b"")
             self.assertIn("the database is damaged: ", str(error))
         self.assertIn(f"the file ends after {len(data) - 1} of {len(data)} bytes", str(error))
 
@@ -390,7 +390,7 @@ class DamageTests(SynchronousTestCase):
         contents[b"key"][revision(9)] = b"\xff"
         backend = MemoryBackend()
         backend.write(Batch([put(1, b"old")]))
-        self.assertRaises(SnapshotDamagedError, backend.replace, reader(contents).batches({}))
+        self.assertRaises(SnapshotCorruptError, backend.replace, reader(contents).batches({}))
         self.assertEqual(backend.scan(0, EVERYTHING, 10), [put(1, b"old")])
 
     @given(st.data())
@@ -403,7 +403,7 @@ class DamageTests(SynchronousTestCase):
             damaged[page * PAGE_BYTES + data.draw(st.integers(0, 400))] = data.draw(st.integers(0, 255))
         try:
             backend = installed(SnapshotReader(bytes(damaged), META, text_of(MEMBERSHIP, "")))
-        except SnapshotDamagedError as error:
+        except SnapshotCorruptError as error:
             self.assertEqual(len(str(error).splitlines()), 1)
         else:
             loaded = load_state(backend, load_config({"data-dir": "d"}, {}))

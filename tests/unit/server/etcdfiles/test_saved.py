@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.storage.etcdfiles import ROWS, buckets, encode_row, revision, saved, written
 from tests.support.storage.hashes import hash_kv
 from twistedkv.errors import CompactedError, FutureRevisionError
-from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotCorruptError
 from twistedkv.server.etcdfiles.saved import hash_kv_of, snapshot_status, verify_checksum
 from twistedkv.storage.backend import SUB_MASK, Batch, RevisionRow, main_of
 from twistedkv.storage.contract import put, tombstone
@@ -40,11 +40,11 @@ class ChecksumTests(SynchronousTestCase):
         data = saved(buckets())
         self.check(data)
         changed = data[:5_000] + bytes([data[5_000] ^ 1]) + data[5_001:]
-        error = str(self.assertRaises(SnapshotDamagedError, self.check, changed))
+        error = str(self.assertRaises(SnapshotCorruptError, self.check, changed))
         self.assertIn("expected sha256", error)
         self.assertIn("use another backup", error)
         for cut in (data[:-32], data[:-1], b""):
-            self.assertIn("missing hash", str(self.assertRaises(SnapshotDamagedError, self.check, cut)))
+            self.assertIn("missing hash", str(self.assertRaises(SnapshotCorruptError, self.check, cut)))
 
 
 class StatusTests(SynchronousTestCase):

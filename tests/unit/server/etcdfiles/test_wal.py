@@ -9,7 +9,7 @@ from twistedkv.pb import raft_pb2
 from twistedkv.pb.etcdfiles_pb2 import Record
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.raft.messages import Entry, HardState
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import SnapshotCorruptError
 from twistedkv.server.etcdfiles.wal import EtcdWAL, read_wal
 
 
@@ -87,9 +87,9 @@ class LogTests(SynchronousTestCase):
         self.writer.put(1, b"x" * 3_000)
         data = self.writer.path.read_bytes()
         self.writer.path.write_bytes(data.replace(b"xxxxxxxx", b"xxxxyxxx", 1))
-        self.assertIn("is damaged at offset", str(self.assertRaises(SnapshotDamagedError, self.read)))
+        self.assertIn("is damaged at offset", str(self.assertRaises(SnapshotCorruptError, self.read)))
         self.writer.path.write_bytes(data)
         self.writer.put(3, b"")
-        self.assertIn("has no entry 2", str(self.assertRaises(SnapshotDamagedError, self.read)))
+        self.assertIn("has no entry 2", str(self.assertRaises(SnapshotCorruptError, self.read)))
         self.writer.path.unlink()
-        self.assertIn("has no write-ahead log", str(self.assertRaises(SnapshotDamagedError, self.read)))
+        self.assertIn("has no write-ahead log", str(self.assertRaises(SnapshotCorruptError, self.read)))

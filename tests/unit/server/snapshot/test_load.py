@@ -18,7 +18,7 @@ from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, PutRequest
 from twistedkv.scheduling.slices import at_once
 from twistedkv.server.etcdfiles import database
-from twistedkv.server.etcdfiles.database import TIMES, EtcdFile, SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import TIMES, EtcdFile, SnapshotCorruptError
 from twistedkv.server.etcdfiles.writer import CopyKind, StateCopy
 from twistedkv.server.snapshot.load import TAKEOVER_CHECK_ROWS, check_snapshot_file, load_state
 from twistedkv.state.apply import CLUSTER_VERSION, Applier
@@ -195,7 +195,7 @@ class FileTests(SynchronousTestCase):
     def refusal(self, crc32c: int | None = None) -> str:
         """The error message for a file."""
         return str(
-            self.assertRaises(SnapshotDamagedError, at_once, check_snapshot_file(self.message, self.path, crc32c))
+            self.assertRaises(SnapshotCorruptError, at_once, check_snapshot_file(self.message, self.path, crc32c))
         )
 
     def test_a_good_one(self) -> None:

@@ -9,7 +9,7 @@ from tests.support.members.station import HeldWorker
 from tests.support.security.privacy import open_to_others, umask
 from twistedkv.raft.messages import Message, MessageType, Snapshot, SnapshotMeta
 from twistedkv.scheduling.slices import Steps
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import SnapshotCorruptError
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.snapshot import receiver
 from twistedkv.server.snapshot.receiver import DIRECTORY, MAX_WAITING, IncomingSnapshot, IncomingSnapshots
@@ -96,7 +96,7 @@ class IncomingTests(SynchronousTestCase):
 
     def test_other_calls_run_during_the_check(self) -> None:
         """Each step of the check is a call of its own on the storage thread."""
-        self.problem = SnapshotDamagedError("found in the second step")
+        self.problem = SnapshotCorruptError("found in the second step")
         receiving = self.begin(9)
         self.worker.held = True
         finishing = receiving.finish()
@@ -106,14 +106,14 @@ class IncomingTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(other), 1)
         self.assertNoResult(finishing)
         self.worker.release()
-        self.failureResultOf(finishing, SnapshotDamagedError)
+        self.failureResultOf(finishing, SnapshotCorruptError)
 
     def test_a_damaged_one(self) -> None:
         """A damaged snapshot fails, is not passed to Raft, and its file is deleted."""
-        self.problem = SnapshotDamagedError("a bit is wrong")
+        self.problem = SnapshotCorruptError("a bit is wrong")
         receiving = self.begin(9)
         self.successResultOf(receiving.write(b"content"))
-        self.failureResultOf(receiving.finish(), SnapshotDamagedError)
+        self.failureResultOf(receiving.finish(), SnapshotCorruptError)
         receiving.abort()
         self.assertEqual((self.arrived, self.incoming.waiting, self.files()), ([], {}, []))
 

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.storage.walcase import SMALL, FaultyDisk, WALCase, entries, fill
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
 from twistedkv.storage.wal.disk import Disk, UnsafeDisk, read_written, reserve_nothing
-from twistedkv.storage.wal.files import WAL, ZEROS_BYTES, DiskFullError, WALDamagedError, WALFailedError
+from twistedkv.storage.wal.files import WAL, ZEROS_BYTES, DiskFullError, WALCorruptError, WALFailedError
 from twistedkv.storage.wal.format import SEGMENT_HEADER
 
 _NO_FD = 1 << 30
@@ -67,7 +67,7 @@ class UnwrittenSpaceTests(WALCase):
         with path.open("r+b") as file:
             file.seek(800_000)
             file.write(data[SEGMENT_HEADER.size :])
-        self.assertRaises(WALDamagedError, WAL.open, self.directory, keyring=None)
+        self.assertRaises(WALCorruptError, WAL.open, self.directory, keyring=None)
 
 
 class FaultTests(WALCase):

@@ -16,7 +16,7 @@ from tests.support.storage.walcontract import WALContract
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
 from twistedkv.storage.wal.base import WALMissingError
 from twistedkv.storage.wal.disk import UnsafeDisk
-from twistedkv.storage.wal.files import WAL, DamagedEndError, RecoveredLog, WALDamagedError
+from twistedkv.storage.wal.files import WAL, CorruptEndError, RecoveredLog, WALCorruptError
 
 
 class WALContractTests(WALCase, WALContract):
@@ -193,9 +193,9 @@ class DamageTests(WALCase):
             self.warnings.clear()
             try:
                 recovered = self.recover(content[:cut])
-            except WALDamagedError:
+            except WALCorruptError:
                 self.assertLess(cut, begin)
-            except DamagedEndError:
+            except CorruptEndError:
                 self.assertNotIn(cut, (begin, *ends))
             else:
                 self.assertLessEqual(self.dropped_bytes(), 4)  # too little to be sure that it is a record
@@ -213,12 +213,12 @@ class DamageTests(WALCase):
             flipped[position] ^= 1 << position % 8
             try:
                 recovered = self.recover(bytes(flipped))
-            except WALDamagedError as error:
+            except WALCorruptError as error:
                 damaged += 1
                 self.assertLess(position, ends[1])
                 self.assertLessEqual(error.offset, position)
                 self.assertIn(self.files()[0].name, str(error))
-            except DamagedEndError:
+            except CorruptEndError:
                 last += 1
                 self.assertIn(position, range(ends[1], ends[2]))
             else:
@@ -236,7 +236,7 @@ class DamageTests(WALCase):
             for bit in range(8):
                 flipped = bytearray(content)
                 flipped[position] ^= 1 << bit
-                self.assertRaises(DamagedEndError, self.recover, bytes(flipped))
+                self.assertRaises(CorruptEndError, self.recover, bytes(flipped))
 
     def test_torn_sector_with_a_single_bit(self) -> None:
         """A lost sector counts as torn even if only one bit of it was set."""
@@ -253,7 +253,7 @@ class DamageTests(WALCase):
         for bad in (damaged, torn):
             self.files()[0].write_bytes(bad)
             warnings = logged_warnings(self)
-            wal, recovered = self.open(skip_damaged_end=bad is damaged)
+            wal, recovered = self.open(skip_corrupt_end=bad is damaged)
             self.assertEqual((len(warnings), self.files()[0].read_bytes()), (1, bad))
             self.assertEqual(len(recovered.entries), 2 if bad is damaged else 3)
             wal.append(None, ())
@@ -298,7 +298,7 @@ class DamageTests(WALCase):
         fill(self.create(), 1, 30)
         self.opened[-1].close()
         self.files()[2].unlink()
-        error = self.assertRaises(WALDamagedError, WAL.open, self.directory, keyring=None)
+        error = self.assertRaises(WALCorruptError, WAL.open, self.directory, keyring=None)
         self.assertIn("segment 0000000000000002 is missing", str(error))
 
     def test_missing_first_segments_are_found(self) -> None:
@@ -306,7 +306,7 @@ class DamageTests(WALCase):
         fill(self.create(), 1, 30)
         self.opened[-1].close()
         self.files()[0].unlink()
-        error = self.assertRaises(WALDamagedError, WAL.open, self.directory, keyring=None)
+        error = self.assertRaises(WALCorruptError, WAL.open, self.directory, keyring=None)
         self.assertIn("needs entries from 1 on", str(error))
 
     def test_damage_in_an_earlier_segment_is_no_torn_tail(self) -> None:
@@ -318,7 +318,7 @@ class DamageTests(WALCase):
         used = len(content.rstrip(b"\0"))
         for bad in (content[: used - 20], content[: used - 20] + bytes(SMALL - used + 20)):
             first.write_bytes(bad)
-            error = self.assertRaises(WALDamagedError, WAL.open, self.directory, keyring=None)
+            error = self.assertRaises(WALCorruptError, WAL.open, self.directory, keyring=None)
             self.assertIn(first.name, str(error))
 
     def test_exchanged_segments_are_found(self) -> None:
@@ -328,7 +328,7 @@ class DamageTests(WALCase):
         one, two = self.files()[1:3]
         content = one.read_bytes()
         two.write_bytes(content)
-        error = self.assertRaises(WALDamagedError, WAL.open, self.directory, keyring=None)
+        error = self.assertRaises(WALCorruptError, WAL.open, self.directory, keyring=None)
         self.assertIn(", renamed", str(error))
 
     @examples(40)
@@ -339,7 +339,7 @@ class DamageTests(WALCase):
         self.files()[0].write_bytes(content[:where] + garbage + content[where + len(garbage) :])
         try:
             wal, recovered = WAL.open(self.directory, keyring=None)
-        except WALDamagedError, DamagedEndError:
+        except WALCorruptError, CorruptEndError:
             return
         wal.close()
         everything = [entry for index in (1, 2, 3) for entry in entries(index, 1, size=index * 7)]

@@ -11,7 +11,7 @@ from twistedkv.storage.wal.format import (
     RecordType,
     RecoveredLog,
     SegmentName,
-    WALDamagedError,
+    WALCorruptError,
     WALRecovery,
     encode_append,
     encode_prologue,
@@ -59,7 +59,7 @@ def recover(*segments: tuple[int, list[Record]]) -> RecoveredLog:
 
 class RecoveryTests(SynchronousTestCase):
     def refusal(self, *segments: tuple[int, list[Record]]) -> str:
-        return self.assertRaises(WALDamagedError, recover, *segments).reason
+        return self.assertRaises(WALCorruptError, recover, *segments).reason
 
     def test_valid_segments(self) -> None:
         """The segments of these tests are read as long as their records fit together."""
@@ -106,7 +106,7 @@ class RecoveryTests(SynchronousTestCase):
         """If a whole record is missing between two others, the chain of checksums shows it."""
         name, records = SegmentName(0, 1), (prologue(), append(1, 1), append(1, 2))
         one, two, three = (segment(name, *records[:count]) for count in (1, 2, 3))
-        error = self.assertRaises(WALDamagedError, WALRecovery(keyring=None).read, name, one + three[len(two) :], True)
+        error = self.assertRaises(WALCorruptError, WALRecovery(keyring=None).read, name, one + three[len(two) :], True)
         self.assertEqual((error.offset, error.reason), (len(one), "this record does not continue the previous one"))
 
     def test_later_format(self) -> None:
@@ -114,7 +114,7 @@ class RecoveryTests(SynchronousTestCase):
         name, later = SegmentName(0, 1), self.patch(walformat, "VERSION", 2)
         data = segment(name, prologue())
         later.restore()
-        error = self.assertRaises(WALDamagedError, WALRecovery(keyring=None).read, name, data, True)
+        error = self.assertRaises(WALCorruptError, WALRecovery(keyring=None).read, name, data, True)
         self.assertIn("format version 2 is not supported", error.reason)
 
 

@@ -11,7 +11,7 @@ const UNKNOWN = { found: /** @type {server.Finding[]} */ ([]), error: "", busy: 
 
 /**
  * A check on the server: its latest findings, `run`, which repeats it, and `forget`. It ends when the view is left.
- * @param {"check-cluster" | "compare-members" | "rehearse-restore"} action
+ * @param {"check-cluster" | "compare-members" | "verify-backup"} action
  */
 function useCheck(action) {
   const [state, setState] = useState(UNKNOWN);
@@ -40,7 +40,7 @@ function useCheck(action) {
 export function Findings({ cause, canCompare, canRestore }) {
   const checks = useCheck("check-cluster");
   const comparison = useCheck("compare-members");
-  const restore = useCheck("rehearse-restore");
+  const restore = useCheck("verify-backup");
   useEffect(() => void checks.run(), [cause]);
   const checkAgain = () => {
     comparison.forget(); // the data may have been repaired

@@ -15,7 +15,7 @@ declare namespace server {
     authors: [{ key: string; revisions: string[] }, Record<string, string>];
     "check-cluster": [Empty, Finding[]];
     "compare-members": [Empty, Finding[]];
-    "rehearse-restore": [Empty, Finding[]];
+    "verify-backup": [Empty, Finding[]];
     "disable-instance": [{ service: string; address: string; reason: string }, null];
     "enable-instance": [{ service: string; address: string }, null];
     "has-v2-keys": [Empty, boolean];

@@ -10,7 +10,7 @@ from twistedkv.storage.contract.log.case import LogCase, entries, fill
 from twistedkv.storage.sql.log import table
 from twistedkv.storage.sql.log.dialect import ROWS_PER_PAGE
 from twistedkv.storage.sql.schema import raft_log
-from twistedkv.storage.wal.format import RecoveredLog, WALDamagedError
+from twistedkv.storage.wal.format import RecoveredLog, WALCorruptError
 
 
 class StoredLogContract(LogCase):
@@ -64,7 +64,7 @@ class StoredLogContract(LogCase):
         self.assertTrue(recovered.entries == large, "large entries have to be read as they were written")
 
     def test_missing_rows(self) -> None:
-        """A log with missing or damaged rows is not opened."""
+        """A log with missing or corrupt rows is not opened."""
         wal = self.create()
         fill(wal, 1, 20)
         wal.close()
@@ -72,10 +72,10 @@ class StoredLogContract(LogCase):
         with self.other_transaction() as connection:
             payload = connection.execute(select(raft_log.c.payload).where(chosen)).scalar_one()
             connection.execute(update(raft_log).where(chosen).values(payload=payload[1:]))
-        self.assertIn("table raft_log", str(self.assertRaises(WALDamagedError, self.location.open)))
+        self.assertIn("table raft_log", str(self.assertRaises(WALCorruptError, self.location.open)))
         with self.other_transaction() as connection:
             connection.execute(delete(raft_log).where(chosen))
-        self.assertIn("it follows row 11", str(self.assertRaises(WALDamagedError, self.location.open)))
+        self.assertIn("it follows row 11", str(self.assertRaises(WALCorruptError, self.location.open)))
 
     def test_time_of_the_last_write(self) -> None:
         """The contents say when the log was last written, not when it was opened; see ``unix_time``."""

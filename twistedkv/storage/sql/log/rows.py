@@ -5,7 +5,7 @@ from collections.abc import Generator, Iterator
 from contextlib import closing
 from typing import NamedTuple
 
-from twistedkv.storage.wal.format import RecordType, WALContents, WALDamagedError
+from twistedkv.storage.wal.format import RecordType, WALContents, WALCorruptError
 
 
 class WALRow(NamedTuple):
@@ -21,7 +21,7 @@ def replay(rows: Generator[WALRow], name: str, contents: WALContents) -> Iterato
     """Add all rows to ``contents``, which is empty. Yields each row with the highest index in it, 0 for a prologue.
 
     Raises:
-        WALDamagedError: rows are missing or corrupt. The message begins with ``name``.
+        WALCorruptError: rows are missing or corrupt. The message begins with ``name``.
     """
     last = 0
     with closing(rows):  # After an error, an unfinished read would keep the connection busy.
@@ -29,11 +29,11 @@ def replay(rows: Generator[WALRow], name: str, contents: WALContents) -> Iterato
             try:
                 highest = _take(row, last, contents)
             except (ValueError, struct.error) as error:
-                raise WALDamagedError(name, row.number, str(error)) from None
+                raise WALCorruptError(name, row.number, str(error)) from None
             last = row.number
             yield row, highest
     if contents.gap or not last:
-        raise WALDamagedError(name, 0, contents.gap or "the log is empty")
+        raise WALCorruptError(name, 0, contents.gap or "the log is empty")
 
 
 def _take(row: WALRow, last: int, contents: WALContents) -> int:
