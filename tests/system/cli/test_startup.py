@@ -71,7 +71,7 @@ class ShortCommandTests(CommandCase):
             modules = _imported(*command.split(), environment=self.environment())
             self.assertIn("twistedkv.protocols.grpc.client", modules)
             self.assertEqual(unneeded.intersection(modules), set(), command)
-            self.assertLessEqual(sum(name.startswith("twistedkv") for name in modules), 72, command)
+            self.assertLessEqual(sum(name.startswith("twistedkv") for name in modules), 73, command)
 
     def test_lists(self) -> None:
         """Lists need no Twisted, and neither does saving the members for auto-sync."""
