@@ -18,6 +18,12 @@ def patch_before(step):
         monkey.patch_all(**dict.fromkeys(excluded, False))
 
 
+def report_unless_from_gevent(error):
+    """gevent's own hook for forks fails in any program with a thread that is older than the patch."""
+    if str(error.exc_value) != "_ThreadHandle._set_done() takes no keyword arguments":
+        sys.__unraisablehook__(error)
+
+
 def concurrently(function):
     gevent.joinall([gevent.spawn(function) for _ in range(3)], raise_error=True)
 
@@ -54,6 +60,8 @@ if moment == "pool":
 patch_before("call")
 concurrently(lambda: kv.get("a"))
 patch_before("reconnect")
+if moment == "reconnect":
+    sys.unraisablehook = report_unless_from_gevent
 kv = BlockingClient(url, timeout_s=30)
 concurrently(hold_lock)
 with kv.lease(30) as lease:
