@@ -146,7 +146,8 @@ print(page.status_code, page.text)
         self.copy(example("python/typed_settings.py"))
         self.kv.put("shop/page-size", "many")
         program = """
-import logging, os, queue, sys, threading, logging.handlers
+import logging, os, queue, sys, threading, warnings, logging.handlers
+warnings.filterwarnings("ignore", ".*multi-threaded, use of fork")  # docs/client.md announces this warning.
 from twistedkv.client import InvalidSettingsError
 from typed_settings import Settings, app, kv, settings
 try:
