@@ -190,7 +190,8 @@ def main() -> int:
     parser.add_argument("targets", nargs="+")
     options = parser.parse_args()
     for number in (signal.SIGTERM, signal.SIGHUP):  # They do not reach the step's process group.
-        signal.signal(number, signal.default_int_handler)
+        if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores SIGHUP.
+            signal.signal(number, signal.default_int_handler)
     run = partial(run_command, limit_s=options.limit)
     steps = run_steps(options.targets, retried=RETRIED if options.retry else (), keep_going=options.keep_going, run=run)
     print("", *summary(steps, is_on_github=os.environ.get("GITHUB_ACTIONS") == "true"), sep="\n")
