@@ -90,7 +90,7 @@ NO_REPLY: Final = "no reply within"
 NO_RESPONSE: Final = "the server does not respond"
 NOT_LISTENING: Final = "connection refused: no server is listening there"
 UNKNOWN_AUTHORITY: Final = "the server's certificate is signed by an unknown authority"
-NO_QUOTAS: Final = "the members that respond run etcd or an earlier release of twistedkv, which have no quotas"
+NO_QUOTAS: Final = "the members that respond run etcd, which has no quotas"
 
 
 # --- errors that stop a member ---------------------------------------------------------------------

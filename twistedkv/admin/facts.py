@@ -29,7 +29,7 @@ CERTIFICATE_ENDS: Final = "twistedkv_certificate_expiration_timestamp_seconds"
 CLIENT_CERTIFICATE_ENDS: Final = "twistedkv_client_certificate_expiration_timestamp_seconds"
 WORKLOAD_FILE_USABLE: Final = "twistedkv_workload_ca_file_usable"
 RENEWAL_ENABLED: Final = "twistedkv_certificate_renewal_enabled"
-NO_DIAGNOSIS: Final = "etcd and earlier releases of twistedkv cannot do that"
+NO_DIAGNOSIS: Final = "etcd cannot do that"
 
 # The timeout is long, because a member waits up to 5 s for each of two responses from another member.
 _INSPECT_S: Final = 15.0

@@ -180,7 +180,7 @@ def _report(answers: Mapping[str, ListQuotasResponse], errors: Mapping[str, KVEr
     lacking = [name for name in errors if name not in unanswered]
     notes = list(report.notes)
     if lacking and report.has_limits and not notes:  # The members that have answered may not know it yet.
-        notes.append(f"No limits hold at {', '.join(lacking)}: etcd and earlier releases of twistedkv have no quotas.")
+        notes.append(f"No limits hold at {', '.join(lacking)}: etcd has no quotas.")
     return QuotaReport(report.subjects, notes, unanswered, list(answers))
 
 

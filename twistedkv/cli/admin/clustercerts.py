@@ -40,7 +40,7 @@ _STAGES: Final = {
 _UNCONFIRMED: Final = {
     pb.Confirmation.NO_ANSWER: "it does not answer, or cannot catch up",
     pb.Confirmation.PORT_CLOSED: "its peer port is closed, but it may be running",
-    pb.Confirmation.EARLIER_RELEASE: "it runs etcd or an earlier release",
+    pb.Confirmation.EARLIER_RELEASE: "it runs etcd",
     pb.Confirmation.NOT_FOLLOWING: "it does not manage certificates with the others",
 }
 _KINDS: Final = {
@@ -75,7 +75,7 @@ def explaining_etcd() -> Iterator[None]:
         yield
     except KVError as error:
         if error.code == Code.UNIMPLEMENTED:
-            text = "this server runs etcd or a release of twistedkv before 0.4, which does not manage certificates"
+            text = "this server runs etcd, which does not manage certificates"
             raise CommandError(text, hint="`tkv certs create` creates certificates manually") from None
         raise
 

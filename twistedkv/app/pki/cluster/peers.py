@@ -124,7 +124,7 @@ class CertificatePeers:
         except Exception as error:  # This covers any network error.
             raise refusal(f"{name_of(member)} does not answer; start it or remove it") from error
         if reply.status != 200:
-            return _Status(obstacle="it runs etcd or an earlier release", authorities=[], has_key=False)
+            return _Status(obstacle="it runs etcd", authorities=[], has_key=False)
         fields = json.loads(reply.body)  # A later release may send more fields.
         return _Status(obstacle=fields["obstacle"], authorities=fields["authorities"], has_key=fields["has_key"])
 

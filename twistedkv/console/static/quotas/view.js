@@ -28,8 +28,8 @@ const TITLES = {
   leases: "Leases",
 };
 
-const UNSUPPORTED = html`<p>This cluster has no quotas for prefixes and users, because its members run etcd or an
-  earlier release of twistedkv. <a href="#/cluster">Cluster</a> shows the quota of the whole database.</p>`;
+const UNSUPPORTED = html`<p>This cluster has no quotas for prefixes and users, because its members run etcd.
+  <a href="#/cluster">Cluster</a> shows the quota of the whole database.</p>`;
 const NO_PREFIXES = html`<p class="empty">No prefix has a quota. This command sets one; with <code>--warn</code>, it
     only counts what exceeds the limit:</p>
   <pre class="value settings" tabindex="0">tkv quota set tenants/a/ --bytes 100MB --keys 10000</pre>`;
