@@ -22,6 +22,8 @@ VERSIONS: Final = (REFERENCE, V3_6, V3_7)
 _MODULES: Final = ("go.etcd.io/etcd/server/v3", "go.etcd.io/etcd/etcdctl/v3", "go.etcd.io/etcd/etcdutl/v3")
 _HERE: Final = Path(__file__).resolve().parent
 _BUILD_TIMEOUT_S: Final = 1800
+# etcd's releases have Go's first JSON encoder. The default of Go 1.27 writes invalid UTF-8 differently.
+_EXPERIMENT: Final = "nojsonv2"
 
 
 def etcd_binary(name: str = "etcd", version: str = REFERENCE) -> Path:
@@ -43,7 +45,8 @@ def _build(version: str, directory: Path) -> None:
     subprocess.run(
         ["go", "build", *flags, "-o", directory, *_MODULES],
         cwd=_HERE / version,
-        env={**os.environ, "CGO_ENABLED": "0", "GOGC": "400"},  # the compiler collects garbage less often
+        # With this GOGC, the compiler collects garbage less often.
+        env={**os.environ, "CGO_ENABLED": "0", "GOEXPERIMENT": _EXPERIMENT, "GOGC": "400"},
         stdin=subprocess.DEVNULL,
         timeout=_BUILD_TIMEOUT_S,
         check=True,
@@ -54,7 +57,7 @@ def _build(version: str, directory: Path) -> None:
 def _directory(version: str) -> Path:
     """The directory for the binaries of a version. It depends on the content of ``go.sum``."""
     sums = sha256((_HERE / version / "go.sum").read_bytes()).hexdigest()[:12]
-    return cached(f"etcd-{version}-{sums}")
+    return cached(f"etcd-{version}-{_EXPERIMENT}-{sums}")
 
 
 def main() -> None:
