@@ -25,6 +25,15 @@ from twistedkv.app.pki.files.directory import KeyPairFiles
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes(3) + b"\x04" + bytes(5)
 
 
+class MinimalFiles(TLSFiles):
+    """Certificates without the optional extensions. Go accepts them, but Python by default does not."""
+
+    def client_context(self, *protocols: str) -> ssl.SSLContext:
+        context = super().client_context(*protocols)
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        return context
+
+
 class SeparatePorts(ServerProcess):
     """A server with a port for gRPC, and one for HTTP."""
 
@@ -64,7 +73,7 @@ class CertificateNamesTests(ServerCase):
         revoked.certificate.write_bytes(revoked.certificate.read_bytes() + inter.certificate.read_bytes())
         crl = self.directory / "crl"
         crl.write_bytes(revocation_list(inter.certificate))
-        files = TLSFiles(self.root.certificate, own.certificate, own.key, own.certificate, own.key)
+        files = MinimalFiles(self.root.certificate, own.certificate, own.key, own.certificate, own.key)
         options = ("--client-cert-allowed-hostname=a.example.com", f"--client-crl-file={crl}")
         servers = [kind(self.directory / kind.label, files, options) for kind in (EtcdProcess, TwistedkvProcess)]
         for server in servers:
@@ -90,7 +99,7 @@ class CertificateNamesTests(ServerCase):
         )
         crl = self.directory / "crl"
         crl.write_bytes(revocation_list(revoked.certificate))
-        files = TLSFiles(self.root.certificate, own.certificate, own.key, own.certificate, own.key)
+        files = MinimalFiles(self.root.certificate, own.certificate, own.key, own.certificate, own.key)
         servers = [
             kind(self.directory / kind.label, files, (f"--client-crl-file={crl}",))
             for kind in (SeparateEtcd, SeparateTwistedkv)
@@ -104,9 +113,8 @@ class CertificateNamesTests(ServerCase):
                 self.assertIs(self.is_served(server.port, pair, "h2"), is_served, server.label)
 
     def is_served(self, port: int, pair: KeyPairFiles, protocol: str = "http/1.1") -> bool:
-        context = ssl.create_default_context(cafile=str(self.root.certificate))
-        context.load_cert_chain(pair.certificate, pair.key)
-        context.set_alpn_protocols([protocol])
+        files = MinimalFiles(self.root.certificate, pair.certificate, pair.key, pair.certificate, pair.key)
+        context = files.client_context(protocol)
         with (
             contextlib.suppress(ConnectionError, ssl.SSLError),
             socket.create_connection(("127.0.0.1", port), HANG_S) as plain,
