@@ -65,7 +65,7 @@ _ELSEWHERE: Final[dict[str, tuple[str, Any]]] = {
 _CREATED_BY_USERS: Final = frozenset({"Client", "Key", "Instance", "Check"})
 # The members that have no underscore only because other modules of twistedkv use them.
 INTERNAL: Final = {
-    "AwaitableDeferred": "call is_early take_back loops forwarded_to cr_running cr_suspended send throw close",
+    "AwaitableDeferred": "call is_early take_back loops forwarded_to cr_running cr_state cr_suspended send throw close",
     "Catalog": "begin connections has_begun highest_revision last_error read_revision spared status subscribe",
     "Client": "over",
     "ConnectError": "joined of",

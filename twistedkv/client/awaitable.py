@@ -45,7 +45,8 @@ class AwaitableDeferred[T](Deferred[T], Coroutine[Any, Any, T]):
     take_back: Callable[[T], object] | None = None
     loops: Container[object] = HOME_LOOPS
     forwarded_to: Any = None
-    cr_running, cr_suspended = False, True  # anyio calls inspect.getcoroutinestate before it cancels a task.
+    # anyio calls inspect.getcoroutinestate before it cancels a task. That reads the last name from Python 3.15 on.
+    cr_running, cr_suspended, cr_state = False, True, inspect.CORO_SUSPENDED
     # The generator that an asyncio task drives when it runs this object as a coroutine.
     _steps: Generator[Any, Any, T] | None = None
 
