@@ -120,7 +120,7 @@ class ManagementTests(UsersCase):
 
     def test_enable(self) -> None:
         """Turning authentication on creates what it needs, and keeps it from being deleted."""
-        self.start_server(plaintext=True)
+        self.start_server("--enable-v2=true", plaintext=True)
         page = self.open_view("--user", f"root:{PASSWORD}")
         dialog = page.get_by_role("dialog")
         self.press("Enable")

@@ -54,7 +54,7 @@ def check_exposure(facts: ClusterFacts, *, has_users: bool | None, with_v2: Coll
 
     Args:
         has_users: see :func:`check_production`.
-        with_v2: the endpoints that serve the v2 API.
+        with_v2: the endpoints that serve the v2 API to all clients.
     """
     if has_users is False and (names := _exposing(facts.members, "client")):
         text = f"anyone on the network can read and change all keys at {names}, without a certificate or a user"

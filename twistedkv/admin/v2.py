@@ -1,9 +1,10 @@
-"""Finds out whether a cluster serves the v2 API, to which the users and quotas of the v3 API do not apply."""
+"""Finds out whether a cluster serves the v2 API to clients other than root, who then bypass users and quotas."""
 
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
+from twistedkv.admin.probe import probe
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
@@ -19,9 +20,12 @@ _TIMEOUT_S: Final = 2.0
 
 
 async def serving_v2(channel: Channel, endpoints: Iterable[Endpoint]) -> set[Endpoint]:
-    """Those of the endpoints at which the v2 API answers."""
+    """Those of the endpoints at which the v2 API answers all clients, even if authentication is enabled."""
 
     async def answers_v2(server_channel: Channel) -> bool:
+        with suppress(KVError):
+            if (await probe(server_channel)).metrics.get("twistedkv_v2_requires_root", 0):
+                return False
         # This request needs no user, and adds no entry to the log, which etcd 3.6 and later would crash on.
         response = await HTTPClient(server_channel, server_channel.endpoints[0], _TIMEOUT_S).request(
             "GET", "/v2/members"
@@ -33,7 +37,7 @@ async def serving_v2(channel: Channel, endpoints: Iterable[Endpoint]) -> set[End
 
 
 async def v2_warning(channel: Channel) -> str:
-    """A warning if any member serves the v2 API; otherwise empty."""
+    """A warning if any member serves the v2 API to all clients; otherwise empty."""
     if not await serving_v2(channel, channel.endpoints):
         advertised: set[Endpoint] = set()
         with suppress(KVError):

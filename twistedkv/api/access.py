@@ -102,13 +102,29 @@ class AccessControl:
         Raises:
             InvalidAuthTokenError: the call has a token that is not valid.
         """
-        return self._caller(call) if self._store.enabled else NOBODY
+        return self.caller_of(call.head.credentials, call.peer) if self._store.enabled else NOBODY
 
     def admit(self, call: Call) -> None:
         """Set the caller of ``call``. Raises a KVError unless it has the user or the role that the method needs."""
-        call.caller = self._caller(call)
+        call.caller = self.caller_of(call.head.credentials, call.peer)
         call.peer.sender.identify(call.caller.user)
         self.check_caller(call)
+
+    def caller_of(self, credentials: str | VerifiedLogin, peer: CallPeer) -> Caller:
+        """The user that the credentials, or else the connection, identify. Raises a KVError if they are not valid."""
+        if isinstance(credentials, VerifiedLogin):
+            found = self._store.find(credentials.user)
+            if found is None or found.password != credentials.password_hash:
+                raise AuthFailedError
+            return self._remember(credentials, Caller(credentials.user, self._store.revision))
+        if token := credentials.removeprefix("Bearer "):
+            caller = self.tokens.owner(token, self._store.revision)
+            if caller is None:
+                raise InvalidAuthTokenError
+            return self._remember(credentials, caller)
+        is_named = self.by_certificate or names_its_user(peer.certificate)
+        user = peer.user or peer.workload or (peer.common_name if is_named and not self.is_revoked(peer) else None)
+        return self._remember(peer, Caller(user, self._store.revision)) if user else NOBODY
 
     def check_caller(self, call: Call) -> None:
         """Raise a KVError unless the caller, who is already identified, has the user or role that the method needs."""
@@ -148,24 +164,6 @@ class AccessControl:
                     call.resume()
             except Exception as error:
                 call.fail(error)
-
-    def _caller(self, call: Call) -> Caller:
-        credentials = call.head.credentials
-        if isinstance(credentials, VerifiedLogin):
-            found = self._store.find(credentials.user)
-            if found is None or found.password != credentials.password_hash:
-                raise AuthFailedError
-            return self._remember(credentials, Caller(credentials.user, self._store.revision))
-        token = token_of(call)
-        if token:
-            caller = self.tokens.owner(token, self._store.revision)
-            if caller is None:
-                raise InvalidAuthTokenError
-            return self._remember(credentials, caller)
-        peer = call.peer
-        is_named = self.by_certificate or names_its_user(peer.certificate)
-        user = peer.user or peer.workload or (peer.common_name if is_named and not self.is_revoked(peer) else None)
-        return self._remember(call.peer, Caller(user, self._store.revision)) if user else NOBODY
 
     def _remember(self, credentials: str | VerifiedLogin | CallPeer, caller: Caller) -> Caller:
         if caller.user and not self._stopped:

@@ -11,7 +11,6 @@ from weakref import WeakSet
 import orjson
 from google.protobuf.message import DecodeError, Message
 
-from twistedkv.api.v2.access import basic_credentials
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.config.redaction import without_tokens
 from twistedkv.errors import Code
@@ -93,12 +92,10 @@ class AuditRecorder:
             call.caller.user, call.peer, _name(call), Code.PERMISSION_DENIED.name, self._revision, {"keys": keys}
         )
 
-    def answered_v2(self, request: V2Request, response: CompleteResponse) -> None:
+    def answered_v2(self, request: V2Request, user: str, response: CompleteResponse) -> None:
         """Record that a request to the v2 API was answered."""
         if request.method in _V2_READING and response.status not in _V2_REFUSALS:
             return
-        credentials = basic_credentials(request.field("authorization"))
-        user = credentials.user if credentials else ""
         index = dict(response.fields.pairs).get(b"X-Etcd-Index", b"0")
         keys = [_text(request.path.encode("utf-8", "surrogateescape"))]
         self._record(user, request.peer, f"v2/{request.method}", str(response.status), int(index), {"keys": keys})

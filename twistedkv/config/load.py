@@ -196,7 +196,10 @@ def _parse(kind: types.ValueType[Any], setting: RawSetting) -> Any:
 def _resolve(given: Mapping[str, RawSetting]) -> Config:
     """Parse all values, fill in the defaults that depend on other options, and check the result."""
     settings = {**{flag: RawSetting(option.default, f"--{flag}") for flag, option in OPTIONS.items()}, **given}
-    values = {name: _parse(option.kind, settings[option.flag]) for name, option in OPTION_OF_FIELD.items()}
+    values: dict[str, Any] = {}
+    for name, option in OPTION_OF_FIELD.items():
+        setting = settings[option.flag]
+        values[name] = None if option.kind is types.BOOL and not setting.text else _parse(option.kind, setting)
     by_flag = {option.flag: values[name] for name, option in OPTION_OF_FIELD.items()}
     values["feature_gates"] = gate_states(values["feature_gates"], by_flag)
     named = Path(f"{values['name']}.twistedkv")

@@ -163,7 +163,14 @@ class Config:
     )
     enable_http_api: bool = _member(types.BOOL, "Serve the HTTP API, under /kv/ on the client URLs.", default="true")
     enable_grpc_gateway: bool = _member(types.BOOL, "Serve the JSON gateway.", default="true")
-    enable_v2: bool = _member(types.BOOL, "Accept v2 API requests, under /v2 on the client URLs.", default="true")
+    enable_v2: bool | None = _member(
+        types.BOOL,
+        "Serve the v2 API, under /v2 on the client URLs. With true, every client can use it, even if authentication is "
+        "enabled: only the v2 API's own users then protect its keys, and no quota applies. Changing members still "
+        "requires the role root.",
+        default="",
+        default_note="on, but only for root while authentication is enabled",
+    )
     enable_ui: bool = _member(
         types.BOOL,
         "Serve the web console under /ui/ on the client URLs. If authentication is enabled, browsers sign in with a "
@@ -607,6 +614,11 @@ class Config:
         if self.value_cache_bytes != self.chosen_cache_bytes:
             return self.value_cache_bytes
         return min(self.value_cache_bytes, self.memory.cache_bytes(key_bytes))
+
+    @property
+    def serves_v2(self) -> bool:
+        """Whether the member serves the v2 API to any client."""
+        return self.enable_v2 is not False
 
     @property
     def all_client_urls(self) -> tuple[MemberURL, ...]:

@@ -340,7 +340,7 @@ def _build_cluster(
     ).indexes
     others = OtherVersions(applier, peers, storage.loaded.meta.get(META_LATER_MEMBERS, b""))
     release = ReportedRelease(applier, others)
-    guard = V2Guard(node, applier, peers, others, has_api=host.config.enable_v2)
+    guard = V2Guard(node, applier, peers, others, has_api=host.config.serves_v2)
     outgoing = OutgoingSnapshots(
         state=state,
         directory=data_dir,

@@ -48,7 +48,7 @@ encryption-key-file = "{layout.KEY_FILE}"
 # A client's certificate names its user. That of a member names the administrator, for `sudo tkv`.
 client-cert-auth = true
 
-# etcd's v2 API ignores users and quotas.
+# With true, every client could use etcd's old v2 API, regardless of users and quotas.
 enable-v2 = false
 
 # How long earlier values stay in the database, for `tkv history` and `tkv revert`.

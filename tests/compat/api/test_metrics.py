@@ -30,6 +30,7 @@ OWN = {  # The metrics that only twistedkv has, on a member without TLS and peer
     "twistedkv_disk_backend_commit_recent_seconds",
     "twistedkv_disk_wal_fsync_recent_seconds",
     "twistedkv_port_exposed",
+    "twistedkv_v2_requires_root",
     "twistedkv_quota_refused_total",
     "twistedkv_quota_warned_total",
     "twistedkv_raft_backlog_bytes",

@@ -186,7 +186,7 @@ class ServingMember:
 
     def v2_site(self, on_answered: OnAnswered | None = None) -> V2Site:
         """The v2 API, as the member has it after a start."""
-        return v2_site(self.member, self.reconfiguration, self.v2_stats, self.passwords, on_answered)
+        return v2_site(self.member, self.reconfiguration, self.v2_stats, self.passwords, self.access, on_answered)
 
     def stop(self) -> None:
         """Stop the member and delete its files. Raises the error that has halted the member, if there is one."""

@@ -16,7 +16,7 @@ from tests.support.protocols.fakes import slicer_on
 from twistedkv.api.http.endpoints import ClientEndpoints
 from twistedkv.api.http.gateway import JSONGateway
 from twistedkv.api.http.site import AccessRules, HTTPSite
-from twistedkv.api.v2.access import V2AccessControl
+from twistedkv.api.v2.access import RootCheck, V2AccessControl
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.api.v2.keys import KeysEndpoint
 from twistedkv.api.v2.site import V2Site
@@ -33,6 +33,8 @@ from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.auth.passwords import PasswordHasher
 from twistedkv.server.core.readmemory import ReadMemory
 from twistedkv.server.metrics.metrics import Metrics
+from twistedkv.state.auth.caller import NOBODY
+from twistedkv.state.auth.store import AuthStore
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.requests import ValueSet, apply_request
 from twistedkv.state.v2.tree import V2Store
@@ -175,6 +177,18 @@ class RecordingWriter:
         self.aborted = True
 
 
+def v2_access(store: V2Store, passwords: PasswordHasher, *, by_certificate: bool) -> V2AccessControl:
+    """The v2 API's access control in a cluster that has no users."""
+    root = RootCheck(
+        auth=AuthStore(lambda bucket, key, value: None),
+        caller_of=lambda credentials, peer: NOBODY,
+        is_optional=False,
+        passwords=passwords,
+        until_readable=lambda: succeed(None),
+    )
+    return V2AccessControl(store, passwords, by_certificate, root)
+
+
 class InstantLog:
     """Stands in for the Raft log behind ``/v2/keys``, so that a write is answered within the read that brought it.
 
@@ -191,7 +205,7 @@ class InstantLog:
 
     def endpoint(self, wall_s: Callable[[], float]) -> KeysEndpoint:
         """The real endpoint for keys, on this log."""
-        access = V2AccessControl(self.store, PasswordHasher(Threads(), QUICK), by_certificate=False)
+        access = v2_access(self.store, PasswordHasher(Threads(), QUICK), by_certificate=False)
         return KeysEndpoint(
             access=access,
             cluster_id=0xABCDEF,
@@ -271,7 +285,7 @@ class Wire:
         self.transport = FakeTransport()
         self.protocol.makeConnection(self.transport)
 
-    def _record(self, request: V2Request, answer: CompleteResponse) -> None:
+    def _record(self, request: V2Request, user: str, answer: CompleteResponse) -> None:
         self.answered.append((request.method, answer.status))
 
     def send(self, data: bytes) -> bytes:

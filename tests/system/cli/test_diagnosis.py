@@ -24,8 +24,7 @@ class DiagnosisTests(DiagnosisScenarios, CommandCase):
         write_keys(key, NEW)
         backups.mkdir()
         options = {"--backup-dir": backups, "--auto-compaction-retention": "168h", "--encryption-key-file": key}
-        options["--enable-v2"] = "false"
-        remedies = {*options, "auth enable", "member invite"}
+        remedies = {*options, "--enable-v2", "auth enable", "member invite"}
 
         def advised() -> set[str]:
             found = json.loads(self.run_command("doctor", "--production", "-w", "json", status=1).stdout)
@@ -33,6 +32,7 @@ class DiagnosisTests(DiagnosisScenarios, CommandCase):
             problems = [each["advice"] for each in found if each["level"] == "problem"]
             return {remedy for remedy in remedies if any(remedy in advice for advice in problems)}
 
+        server.options = ("--enable-v2=true",)
         server.start()
         self.assertEqual(advised(), remedies)
         server.stop()
@@ -41,9 +41,8 @@ class DiagnosisTests(DiagnosisScenarios, CommandCase):
         self.assertEqual(advised(), {"auth enable", "member invite"})
 
     def test_v2_warning(self) -> None:
-        """auth enable and quota set name the option on standard error if any member has the v2 API, and only then."""
-        options = ("--enable-v2=false", "--bcrypt-cost=4")
-        cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=options)
+        """auth enable and quota set warn on standard error if a member has --enable-v2=true, and only then."""
+        cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=("--bcrypt-cost=4",))
         cluster.start()
         self.server, other = cluster.members
         self.tkv("user", "add", "root:p")

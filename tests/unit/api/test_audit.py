@@ -124,11 +124,13 @@ class AuditTests(SynchronousTestCase):
         )
 
     def test_v2(self) -> None:
-        """Changes and refusals of the v2 API, with the name that the client claims to have."""
+        """Changes and refusals of the v2 API are recorded without their values and passwords."""
         ann = (("authorization", "Basic " + b64encode(b"ann:secret").decode()),)
         for method, status in (("GET", 200), ("PUT", 201), ("GET", 401)):
             request = V2Request(method, "/v2/keys/a", "", ann, b"value=secret", CallPeer("192.0.2.7", 4711, None, True))
-            self.audit.answered_v2(request, CompleteResponse(status, HeaderFields([(b"X-Etcd-Index", b"7")]), b""))
+            self.audit.answered_v2(
+                request, "ann", CompleteResponse(status, HeaderFields([(b"X-Etcd-Index", b"7")]), b"")
+            )
         put, refused = self.lines
         self.assertEqual(
             (put["user"], put["method"], put["result"], put["keys"]), ("ann", "v2/PUT", "201", ["/v2/keys/a"])
@@ -138,7 +140,7 @@ class AuditTests(SynchronousTestCase):
 
     def test_v2_path_that_is_not_utf8(self) -> None:
         request = V2Request("PUT", "/v2/keys/\udcff", "", (), b"", CallPeer("192.0.2.7", 4711, None, True))
-        self.audit.answered_v2(request, CompleteResponse(201, HeaderFields([]), b""))
+        self.audit.answered_v2(request, "", CompleteResponse(201, HeaderFields([]), b""))
         self.assertEqual(self.lines[0]["keys"], ["/v2/keys/\\xff"])
 
     def test_locks_and_elections_are_recorded_with_their_names(self) -> None:

@@ -50,7 +50,7 @@ def common_options(config: Config) -> list[str]:
     if config.auth_token.startswith("jwt"):
         names.append("auth_token")
     options = ["--" + name.replace("_", "-") for name in names]
-    return options if config.enable_v2 else [*options, "--enable-v2=false"]
+    return options if config.enable_v2 is None else [*options, f"--enable-v2={str(config.enable_v2).lower()}"]
 
 
 @dataclass(kw_only=True, eq=False)

@@ -1,10 +1,14 @@
 """Authentication and authorization of the v2 API's clients.
 
-Auth is off by default; a check then only reads one node of the tree. While it is on, each request is checked against
-this member's current state, so a revoked role takes effect with the next request. A request that has to wait keeps its
-:class:`AccessGrant`, which is checked again whenever the client is about to get data.
+While the cluster's authentication is enabled, only its users with the role root are served (:class:`RootCheck`).
+Otherwise, and with ``--enable-v2=true``, the v2 API's own users apply, if its own auth is on. Those never suffice to
+change the members of a cluster with authentication, because any client can create the first of them.
 
-Clients authenticate with HTTP basic authentication. If client certificates are required and a request has no
+Each request is checked against this member's current state, so a revoked role takes effect with the next request. A
+request that has to wait keeps its :class:`AccessGrant`, which is checked again whenever the client is about to get
+data.
+
+The v2 API's own users log in with HTTP basic authentication. If client certificates are required and a request has no
 ``Authorization`` field, the common name of the certificate is the user. All other clients have the role guest for keys,
 and no other rights.
 
@@ -15,13 +19,26 @@ Source: etcd ``server/etcdserver/api/v2http/client_auth.go``; Go ``net/http/requ
 
 import binascii
 from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from twistedkv.api.v2.interfaces import V2Request
+from twistedkv.errors import (
+    AuthFailedError,
+    InvalidAuthTokenError,
+    OldAuthRevisionError,
+    PermissionDeniedError,
+    UserEmptyError,
+)
+from twistedkv.protocols.http import RequestRefusedError
+from twistedkv.protocols.rpc import CallPeer, VerifiedLogin
 from twistedkv.server.auth.passwords import PasswordHasher
+from twistedkv.state.auth.caller import Caller
+from twistedkv.state.auth.store import AuthStore
 from twistedkv.state.v2.auth import ENABLED, GUEST, ROOT, V2AuthError, V2User, is_enabled, stored_role, stored_user
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.tree import V2Store
@@ -30,6 +47,11 @@ _BASIC: Final = "basic "
 _READS: Final = frozenset(("GET", "HEAD"))
 _GUEST: Final = V2User(GUEST, roles=(GUEST,))  # This user stands for all clients without credentials.
 _MAX_VERDICTS: Final = 1_000
+_DENIALS: Final = (AuthFailedError, InvalidAuthTokenError, OldAuthRevisionError, PermissionDeniedError, UserEmptyError)
+_ONLY_ROOT: Final = (
+    "while authentication is enabled, the v2 API serves only users with the role root; --enable-v2=true opens it to "
+    "other clients, except for changes of members"
+)
 
 _log = Logger()
 
@@ -50,6 +72,7 @@ class AccessGrant(NamedTuple):
     # The hash that the client's password was checked against, or None if the client sent no password.
     password_hash: str | None = None
     write: bool = False  # If this is False, the grant is for reading.
+    root: VerifiedLogin | None = None  # The user of the cluster, if the client has passed the RootCheck.
 
 
 def basic_credentials(field: str) -> BasicCredentials | None:
@@ -68,6 +91,67 @@ def basic_credentials(field: str) -> BasicCredentials | None:
     return BasicCredentials(user, password.encode()) if colon else None
 
 
+@dataclass(kw_only=True, eq=False)
+class RootCheck:
+    """Finds out whether a client is a user of the cluster with the role root: by password, token or certificate."""
+
+    auth: AuthStore
+    caller_of: Callable[[str | VerifiedLogin, CallPeer], Caller]  # See AccessControl.caller_of.
+    is_optional: bool  # Whether the operator has set --enable-v2=true.
+    passwords: PasswordHasher
+    until_readable: Callable[[], Deferred[None]]
+
+    @property
+    def is_required(self) -> bool:
+        """Whether every request must pass this check at the moment."""
+        return self.auth.enabled and not self.is_optional
+
+    async def admit(self, request: V2Request) -> VerifiedLogin:
+        """Return the client's user, or raise a RequestRefusedError unless that has the role root."""
+        try:
+            caller = await self._identify(request)
+            self.auth.permissions(caller)  # This refuses a signed token from before a change of users or roles.
+            user = self.auth.find(caller.user)
+            if user is None or ROOT not in user.roles:
+                raise PermissionDeniedError
+        except _DENIALS as error:
+            raise RequestRefusedError(401, f"{error.text}: {_ONLY_ROOT}") from error
+        return VerifiedLogin(caller.user, user.password)
+
+    def is_still_valid(self, login: VerifiedLogin | None) -> bool:
+        """Whether a user who was admitted still has the role root, and the same password."""
+        if login is None:
+            return False
+        user = self.auth.find(login.user)
+        return user is not None and ROOT in user.roles and user.password == login.password_hash
+
+    def name_of(self, request: V2Request) -> str:
+        """The name that the client has sent with its password, or else its user in the cluster. It may be empty."""
+        field = request.field("authorization")
+        if credentials := basic_credentials(field):
+            return credentials.user
+        with suppress(InvalidAuthTokenError):
+            if self.auth.enabled:
+                return self.caller_of(field, request.peer).user
+        return ""
+
+    async def _identify(self, request: V2Request) -> Caller:
+        field = request.field("authorization")
+        credentials = basic_credentials(field)
+        if credentials is None:
+            with suppress(InvalidAuthTokenError):
+                return self.caller_of(field, request.peer)
+            await self.until_readable()  # Another member may have issued the token a moment ago.
+            return self.caller_of(field, request.peer)
+        # Unlike a login, this needs no quorum, and neither do the reads of the v2 API.
+        user = self.auth.find(credentials.user)
+        checked_hash = b"" if user is None else user.password
+        is_right = self.passwords.check(*credentials, checked_hash.decode("latin-1") or None)
+        if not (await is_right if isinstance(is_right, Deferred) else is_right):
+            raise AuthFailedError
+        return self.caller_of(VerifiedLogin(credentials.user, checked_hash), request.peer)
+
+
 class V2AccessControl:
     """Decides what clients may do, by the users and roles in the v2 store.
 
@@ -75,9 +159,11 @@ class V2AccessControl:
         store: has the users and roles.
         passwords: checks passwords, which takes a thread about 50 ms if the result is not cached.
         by_certificate: whether clients can authenticate with a certificate, as with ``--client-cert-auth``.
+        root: replaces these users and roles while it is required.
     """
 
-    def __init__(self, store: V2Store, passwords: PasswordHasher, by_certificate: bool) -> None:
+    def __init__(self, store: V2Store, passwords: PasswordHasher, by_certificate: bool, root: RootCheck) -> None:
+        self.root = root
         self._store = store
         self._passwords = passwords
         self._by_certificate = by_certificate
@@ -88,7 +174,7 @@ class V2AccessControl:
 
     def open_to_all(self) -> bool:
         """Whether all clients may use all keys at the moment. Check this for each request."""
-        return not is_enabled(self._store)
+        return not (self.root.is_required or is_enabled(self._store))
 
     async def may_use_key(self, request: V2Request, key: str, recursive: bool) -> AccessGrant | None:
         """The grant for the client to read ``key`` (GET and HEAD) or to write it (other methods); None if it may not.
@@ -99,8 +185,17 @@ class V2AccessControl:
             request: has the method and the client's credentials.
             key: the path after ``/v2/keys``, unchanged: "" and "/" are the root, and a trailing slash is kept.
             recursive: whether the request includes all keys below ``key``.
+
+        Raises:
+            RequestRefusedError: the client has failed the :class:`RootCheck`.
         """
         write = request.method not in _READS
+        grant = None if self.root.is_required else await self._own_grant(request, key, recursive, write)
+        if self.root.is_required:  # This may have changed while a password was checked.
+            return AccessGrant(key, write=write, root=await self.root.admit(request))
+        return grant
+
+    async def _own_grant(self, request: V2Request, key: str, recursive: bool, write: bool) -> AccessGrant | None:
         if request.field("authorization"):
             user = await self._named_by_password(request)
             if user is None:
@@ -119,6 +214,8 @@ class V2AccessControl:
 
     def is_still_valid(self, grant: AccessGrant) -> bool:
         """Whether the holder of a grant may use its key in the current state."""
+        if self.root.is_required:
+            return self.root.is_still_valid(grant.root)
         if self._checked_index != self._store.index:
             self._checked_index = self._store.index
             self._verdicts.clear()
@@ -133,11 +230,17 @@ class V2AccessControl:
         return self._verdicts[grant]
 
     async def may_administer(self, request: V2Request) -> bool:
-        """Whether the client may change members and other settings. Reads (GET, HEAD) are always allowed."""
+        """Whether the client may switch auth on or off. Reads (GET, HEAD) are always allowed."""
         return request.method in _READS or await self.is_root(request)
 
+    async def may_change_members(self, request: V2Request) -> bool:
+        """Like :meth:`is_root`, but the cluster's authentication applies even with ``--enable-v2=true``."""
+        return bool(await self.root.admit(request)) if self.root.auth.enabled else await self.is_root(request)
+
     async def is_root(self, request: V2Request) -> bool:
-        """Whether the client has the role root. Always true while auth is off."""
+        """Whether the client has the role root. Always true while auth is off. Raises like :meth:`may_use_key`."""
+        if self.root.is_required:
+            return bool(await self.root.admit(request))
         if self.open_to_all():
             return True
         if request.field("authorization") or not self._by_certificate:

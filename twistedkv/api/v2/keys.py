@@ -32,6 +32,7 @@ from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.protocols.http import (
     CompleteResponse,
     HeaderFields,
+    RequestRefusedError,
     ResponseWriter,
     field_of,
     not_allowed,
@@ -158,6 +159,8 @@ class KeysEndpoint:
         """Send the response to a request that failed."""
         if isinstance(error, FormError):
             error = V2Error(V2Code.INVALID_FORM, str(error))
+        elif isinstance(error, RequestRefusedError):
+            error = V2Error(V2Code.UNAUTHORIZED, error.text)
         elif not isinstance(error, V2Error):
             if not isinstance(error, KVError):
                 _log.failure("request for keys failed", Failure(error))

@@ -70,7 +70,7 @@ class V2Members:
         method = self._methods.get(request.method)
         if method is None:
             return _MEMBER_METHODS
-        if not await self.access.may_administer(request):
+        if request.method != "GET" and not await self.access.may_change_members(request):
             return UNAUTHORIZED
         try:
             return await method(request, request.path.removeprefix(MEMBERS_PATH).removeprefix("/"))

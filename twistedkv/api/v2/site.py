@@ -13,7 +13,8 @@ from typing import Final, NamedTuple
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from twistedkv.api.v2.access import V2AccessControl
+from twistedkv.api.access import AccessControl
+from twistedkv.api.v2.access import RootCheck, V2AccessControl
 from twistedkv.api.v2.auth import V2Auth
 from twistedkv.api.v2.authstore import V2AuthStore
 from twistedkv.api.v2.fastpath import handler_for
@@ -48,7 +49,7 @@ _PATH: Final = re.compile(
     re.DOTALL,
 )
 
-OnAnswered = Callable[[V2Request, CompleteResponse], None]
+OnAnswered = Callable[[V2Request, str, CompleteResponse], None]
 
 _log = Logger()
 
@@ -60,7 +61,7 @@ class V2Site:
     Args:
         keys: the endpoint for ``keys``.
         others: the endpoints for ``members``, ``machines``, ``stats`` and ``auth``. Missing ones are answered with 404.
-        on_answered: called with each request and its response, unless that is a stream.
+        on_answered: called with each request, the name of its user and its response, unless that is a stream.
     """
 
     keys: KeysEndpoint
@@ -68,6 +69,7 @@ class V2Site:
     on_answered: OnAnswered | None = None
 
     def __post_init__(self) -> None:
+        self._root = self.keys.access.root
         self._fields = json_fields(self.keys.cluster_id)
         # The response to a body of more than MAX_BODY_BYTES.
         self.too_long = refusal(self._fields, V2Error(V2Code.INVALID_FORM, "http: POST too large"))
@@ -107,7 +109,7 @@ class V2Site:
 
     def _respond(self, request: V2Request, writer: ResponseWriter, response: CompleteResponse) -> None:
         if self.on_answered is not None:
-            self.on_answered(request, response)
+            self.on_answered(request, self._root.name_of(request), response)
         writer.respond(response)
 
     async def _answer(self, request: V2Request) -> CompleteResponse:
@@ -116,6 +118,8 @@ class V2Site:
         if endpoint is None:
             return PAGE_NOT_FOUND
         try:
+            if self._root.is_required:
+                await self._root.admit(request)
             return await endpoint(request)
         except V2Error as error:
             return refusal(self._fields, error)
@@ -150,6 +154,7 @@ def v2_site(
     reconfiguration: Reconfiguration,
     stats: V2Stats,
     passwords: PasswordHasher,
+    callers: AccessControl,
     on_answered: OnAnswered | None,
 ) -> V2Site:
     """Create the site for ``/v2`` on the client port.
@@ -157,11 +162,19 @@ def v2_site(
     Args:
         reconfiguration: changes the cluster's members.
         stats: already started, together with the member.
+        callers: identifies the users of the cluster.
         on_answered: see :class:`V2Site`.
     """
     applier, cluster, requests, node = member.state.applier, member.cluster, member.requests, member.wal.node
     store = applier.v2
-    access = V2AccessControl(store, passwords, member.config.client_cert_auth)
+    root = RootCheck(
+        auth=applier.auth,
+        caller_of=callers.caller_of,
+        is_optional=member.config.enable_v2 is True,
+        passwords=passwords,
+        until_readable=requests.reads.until_readable,
+    )
+    access = V2AccessControl(store, passwords, member.config.client_cert_auth, root)
     keys = KeysEndpoint(
         access=access,
         cluster_id=cluster.cluster_id,

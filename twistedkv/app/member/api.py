@@ -172,9 +172,9 @@ class ClientPortsService(Service):
         config, metrics = member.config, member.metrics
         metrics.count_calls_of(self._table.by_path.values())
         v2 = None
-        if config.enable_v2:
+        if config.serves_v2:
             on_answered = audit.answered_v2 if audit else None
-            v2 = v2_site(member, self._reconfiguration, self._v2_stats, self._passwords, on_answered)
+            v2 = v2_site(member, self._reconfiguration, self._v2_stats, self._passwords, self._access, on_answered)
         health = MemberHealth(member, lambda: not self.running or self._is_stopping())
         quotas = self.quotas.metrics
         self.ports.serve(

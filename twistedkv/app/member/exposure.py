@@ -11,6 +11,7 @@ from twistedkv.config.addresses import is_local
 from twistedkv.config.options import Config
 from twistedkv.config.urls import MemberURL
 from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.server.metrics.primitives import single
 from twistedkv.state.auth.store import AuthStore
 
 _log = Logger()
@@ -25,7 +26,7 @@ class PortExposure(Collector):
 
     def __init__(self, config: Config, auth: AuthStore) -> None:
         self._auth = auth
-        self._has_v2 = config.enable_v2
+        self._enable_v2 = config.enable_v2
         with_keys = config.listen_client_urls + config.listen_client_http_urls  # The metrics URLs serve no keys.
         self._client_urls = _exposed(with_keys, tls_for_clients(config))
         self._peer_urls = _exposed(config.listen_peer_urls, tls_for_peers(config))
@@ -44,12 +45,14 @@ class PortExposure(Collector):
             self._check_clients()
 
     def collect(self) -> Iterator[Metric]:
-        """One sample for the client URLs, and one for the peer URLs."""
+        """Whether the client URLs and the peer URLs are exposed, and whether authentication covers the v2 API."""
         text = "1 if other machines can connect to this port without a certificate."
         metric = Metric("twistedkv_port_exposed", text, "gauge")
         for port, urls in (("client", self._client_urls), ("peer", self._peer_urls)):
             metric.add_sample(metric.name, {"port": port}, bool(urls))
         yield metric
+        text = "1 if the v2 API serves only root while authentication is enabled; 0 if --enable-v2 is set."
+        yield single("twistedkv_v2_requires_root", "gauge", text, self._enable_v2 is None)
 
     def _check_clients(self) -> None:
         if self._auth.enabled == self._had_users:
@@ -62,10 +65,10 @@ class PortExposure(Collector):
                 "https:// with --trusted-ca-file, or run `tkv auth enable`",
                 urls=urls,
             )
-        elif self._has_v2:
+        elif self._enable_v2:
             _log.warn(
                 "anyone who can reach {urls} can use the v2 API, which ignores the users of `tkv auth enable`; unless "
-                "you have given it users of its own, set --enable-v2=false",
+                "you have given it users of its own, remove --enable-v2=true",
                 urls=urls,
             )
 

@@ -61,9 +61,9 @@ async def doctor(channel: Channel, production: bool = False) -> int:
     result and age.
 
     With --production, it is also a problem if one of these is missing: automatic backups, compaction, users,
-    encryption, a third member or a standby, and certificate renewal. So is the v2 API, and a port that other machines
-    can use without a certificate or a user. A new test restore is always run, and doctor waits up to an hour for it to
-    finish.
+    encryption, a third member or a standby, and certificate renewal. So is --enable-v2=true, and a port that other
+    machines can use without a certificate or a user. A new test restore is always run, and doctor waits up to an hour
+    for it to finish.
     """
     findings = await diagnose(channel, production=production)
     show(None, _finding_lines(findings), [finding.fields for finding in findings])

@@ -125,7 +125,7 @@ def diagnose_answers(facts: ClusterFacts, reasons: Mapping[Endpoint, str]) -> li
 
 
 async def survey(channel: Channel) -> tuple[list[Finding], Endpoint | None]:
-    """Check a cluster without a user. Returns a finding for each server, and a healthy server if there is one."""
+    """Check a cluster without a login. Returns a finding for each server, and a healthy server if there is one."""
     answers, errors = await ask_all(channel, channel.known_endpoints, ask_health)
     lists, _ = await ask_all(channel, (endpoint for endpoint, _ in answers), _ask_names)
     names = {url: name for _, listed in lists for url, name in listed.items()}
@@ -150,8 +150,9 @@ async def survey(channel: Channel) -> tuple[list[Finding], Endpoint | None]:
 
 
 async def _ask_names(server_channel: Channel) -> dict[Endpoint, str]:
-    """The names of the members by their client URLs, from the v2 API, which needs no user; empty if it is off."""
-    response = await HTTPClient(server_channel, server_channel.endpoints[0], TIMEOUT_S).request("GET", "/v2/members")
+    """The names of the members by their client URLs, from the v2 API, which needs no quorum; empty if it refuses."""
+    client = HTTPClient(server_channel, server_channel.endpoints[0], TIMEOUT_S)
+    response = await client.request("GET", "/v2/members", fields=server_channel.login_fields)
     try:
         members = json.loads(response.body)["members"]
         return {Endpoint.parse(url): member["name"] for member in members for url in member["clientURLs"]}

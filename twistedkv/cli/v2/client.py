@@ -4,7 +4,6 @@ import json
 import math
 import re
 import time
-from base64 import b64encode
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing
 from http import HTTPStatus
@@ -12,8 +11,6 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 from twistedkv.cli.admin.servers import newest_server
-from twistedkv.cli.command import current_settings
-from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
@@ -29,8 +26,8 @@ COMPARE_FAILED: Final = 101
 NOT_FILE: Final = 102
 NOT_DIRECTORY: Final = 104
 KEY_EXISTS: Final = 105
-_UNAUTHORIZED: Final = 110
 _INVALID_FIELD: Final = 209
+_NO_V2_USER: Final = "Insufficient credentials"  # The reason if the v2 API's own users do not permit a request.
 
 # Go writes each byte that is not UTF-8 as this escape sequence, and a real U+FFFD unescaped.
 _NOT_UTF8: Final = re.compile(rb"(?<!\\)((?:\\\\)*)\\ufffd")
@@ -79,16 +76,13 @@ class V2Client:
     """A connection to one server, for one request at a time. It is opened again if necessary.
 
     Args:
-        channel: provides the certificates.
-        target: provides the user and password.
+        channel: provides the certificates and the user.
     """
 
-    def __init__(self, channel: Channel, endpoint: Endpoint, target: CommandTarget) -> None:
+    def __init__(self, channel: Channel, endpoint: Endpoint) -> None:
         self._endpoint = endpoint
         self._http = HTTPClient(channel, endpoint, TIMEOUT_S, is_bulk=True)
-        self._fields = {}
-        if target.user:
-            self._fields["Authorization"] = f"Basic {b64encode(f'{target.user}:{target.password}'.encode()).decode()}"
+        self._fields = channel.login_fields
 
     async def lists_hidden(self) -> bool:
         """Whether the server lists hidden keys on request. etcd ignores the parameter, even if its value is invalid."""
@@ -173,10 +167,10 @@ class V2Client:
                 raise V2RequestError(text)
             raise V2RequestError(f"{self._endpoint} responds with status {status}")
         if status >= HTTPStatus.BAD_REQUEST:
-            cause = f": {found['cause']}" if found.get("cause") else ""
-            if status == HTTPStatus.UNAUTHORIZED:
-                cause += "; add --user NAME:PASSWORD for a user of the v2 API"
-            raise V2RequestError(f"{found.get('message', status)}{cause}", found.get("errorCode", 0))
+            text = str(found.get("message", status)) + (f": {found['cause']}" if found.get("cause") else "")
+            if status == HTTPStatus.UNAUTHORIZED and text.endswith(_NO_V2_USER):
+                text += "; add --user NAME:PASSWORD for a user of the v2 API"
+            raise V2RequestError(text, found.get("errorCode", 0))
         return found
 
     async def aclose(self) -> None:
@@ -202,18 +196,13 @@ async def current_endpoint(channel: Channel) -> Endpoint:
     return endpoint
 
 
-def v2_client(channel: Channel, endpoint: Endpoint) -> V2Client:
-    """A client with the user of the global options."""
-    return V2Client(channel, endpoint, CommandTarget.of(current_settings()))
-
-
 async def has_v2_keys(channel: Channel, endpoint: Endpoint) -> bool:
-    """Whether a server has keys of the v2 API, or refuses to list them without a password."""
-    async with aclosing(v2_client(channel, endpoint)) as client:
+    """Whether a server has keys of the v2 API, or lists them only for that API's own users."""
+    async with aclosing(V2Client(channel, endpoint)) as client:
         try:
             return bool(await client.top_keys())
         except KVError as error:
-            return isinstance(error, V2RequestError) and error.number == _UNAUTHORIZED
+            return _NO_V2_USER in error.text
 
 
 def _key_of(node: Mapping[str, Any], latest_s: int) -> V2Key:

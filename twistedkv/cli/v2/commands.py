@@ -10,8 +10,7 @@ from urllib.parse import quote
 import click
 
 from twistedkv.admin.servers import get_cluster_status
-from twistedkv.cli.command import Group, current_settings
-from twistedkv.cli.connections.target import CommandTarget
+from twistedkv.cli.command import Group
 from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.review import (
@@ -25,7 +24,7 @@ from twistedkv.cli.keyspace.review import (
 )
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import prompting
-from twistedkv.cli.v2.client import V2Client, current_endpoint, is_text, v2_client
+from twistedkv.cli.v2.client import V2Client, current_endpoint, is_text
 from twistedkv.cli.v2.copying import SkippedKeys, V2Importer, plan_export
 from twistedkv.client.transport.channel import Channel
 from twistedkv.state.cluster.versions import major_minor
@@ -65,7 +64,7 @@ def v2() -> None:
     """Copy keys between the legacy v2 API and v3.
 
     Works with twistedkv, and with etcd 3.5 started with --enable-v2. Keys of the two APIs are independent of each
-    other.
+    other. If authentication is enabled, twistedkv requires the role root, unless it was started with --enable-v2=true.
     """
 
 
@@ -89,7 +88,7 @@ async def export(channel: Channel, /, key: str, prefix: str, **flags: Any) -> Ex
     """
     top = _path_of(key)
 
-    async with aclosing(v2_client(channel, await current_endpoint(channel))) as client:
+    async with aclosing(V2Client(channel, await current_endpoint(channel))) as client:
         skipped = SkippedKeys()
         make_plan = partial(plan_export, client.keys(top), _without_slash(prefix), skipped)
         status = await _review("export", skipped, **flags).run(channel, make_plan)
@@ -114,8 +113,7 @@ async def import_(channel: Channel, /, prefix: str, **flags: Any) -> ExitStatus:
     Examples:
       tkv v2 import --prefix=/old
     """
-    endpoint = await current_endpoint(channel)
-    connect = partial(V2Client, channel, endpoint, CommandTarget.of(current_settings()))
+    connect = partial(V2Client, channel, await current_endpoint(channel))
     skipped = SkippedKeys()
     review = _review("import", skipped, **flags)
     async with aclosing(V2Importer(channel, connect, _without_slash(prefix), review, skipped)) as importer:
@@ -135,7 +133,7 @@ async def delete(channel: Channel, key: str, yes: bool) -> None:
     """
     top = _path_of(key)
 
-    async with aclosing(v2_client(channel, await current_endpoint(channel))) as client:
+    async with aclosing(V2Client(channel, await current_endpoint(channel))) as client:
         await _check_versions(channel, client)
         if top == "/":
             await _delete_all(client, yes)

@@ -1,5 +1,6 @@
 """Calls to a cluster: connects to its servers when needed, and uses another one when a server fails."""
 
+from base64 import b64encode
 from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from functools import partial
@@ -183,6 +184,13 @@ class Channel:
     def selected_endpoints(self) -> Sequence[Endpoint]:
         """The targets of an operation on each server: the given ``endpoints``, except those of removed members."""
         return self.endpoints if self._members is None else self._members.without_removed(self.endpoints)
+
+    @property
+    def login_fields(self) -> dict[str, str]:
+        """The header fields that identify the user in an HTTP request; empty without a password or a token."""
+        if self._login is not None:
+            return {"Authorization": f"Basic {b64encode(':'.join(self._login).encode()).decode()}"}
+        return {"Authorization": f"Bearer {self._token}"} if self._token else {}
 
     def only(self, endpoint: Endpoint, wait_for_ready: bool = True) -> Channel:
         """A channel to one server with the same certificates and user. Close it separately, or use ``async with``."""

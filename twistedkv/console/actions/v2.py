@@ -1,6 +1,7 @@
 """Keys of etcd's v2 API, which only some servers still have.
 
-That API does not know the users of the cluster. So if the session has a user, it must have the root role.
+With ``--enable-v2=true``, and in etcd, that API does not know the users of the cluster. So if the session has a
+user, it must have the root role.
 """
 
 from collections.abc import Mapping
@@ -10,7 +11,7 @@ from urllib.parse import quote, urlencode
 import orjson
 
 from twistedkv.admin.v2 import v2_warning
-from twistedkv.client.transport.endpoints import ConnectError
+from twistedkv.client.transport.endpoints import ConnectError, Endpoint
 from twistedkv.client.transport.http import FORM, HTTPClient, HTTPResponse
 from twistedkv.console.encoding import parameter_of
 from twistedkv.console.permissions import has_root_role
@@ -28,7 +29,7 @@ async def has_v2_keys(session: ConsoleSession, parameters: Mapping[str, Any]) ->
 
 
 async def warn_of_v2(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
-    """A warning that users and quotas do not apply to the v2 API; empty if no member serves it."""
+    """A warning that users and quotas do not apply to the v2 API; empty unless a member serves it to all."""
     return await v2_warning(session.channel)
 
 
@@ -62,11 +63,19 @@ async def _ask(session: ConsoleSession, method: str, path: str, body: bytes = b"
     """Ask the first server that responds."""
     if session.user and not await has_root_role(session):
         raise PermissionDeniedError
+
+    async def ask_at(endpoint: Endpoint) -> HTTPResponse:
+        client, login = HTTPClient(session.channel, endpoint), session.channel.login_fields
+        response = await client.request(method, path, body, FORM | login)
+        if response.status == 401 and login:  # The v2 API has users of its own, among which this one is only a guest.
+            return await client.request(method, path, body, FORM)
+        return response
+
     *others, last = session.channel.known_endpoints
     for endpoint in others:
         try:
-            return await HTTPClient(session.channel, endpoint).request(method, path, body, FORM)
+            return await ask_at(endpoint)
         except RPCError as error:
             if method != "GET" and not isinstance(error.__cause__, ConnectError):
                 raise  # This server may have made the change.
-    return await HTTPClient(session.channel, last).request(method, path, body, FORM)
+    return await ask_at(last)

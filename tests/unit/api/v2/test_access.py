@@ -9,6 +9,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import QUICK, Threads
+from tests.support.protocols.httpfakes import v2_access
 from twistedkv.api.v2.access import BasicCredentials, V2AccessControl, basic_credentials
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.protocols.rpc import CallPeer
@@ -69,7 +70,7 @@ class GateTests(SynchronousTestCase):
 
     def made(self, *, by_certificate: bool) -> V2AccessControl:
         """Access control by the users and roles in the store."""
-        return V2AccessControl(self.store, PasswordHasher(self.threads, QUICK), by_certificate)
+        return v2_access(self.store, PasswordHasher(self.threads, QUICK), by_certificate=by_certificate)
 
     def put(self, path: str, value: str) -> None:
         """Have ``value`` in the store."""

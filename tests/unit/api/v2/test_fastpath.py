@@ -26,7 +26,7 @@ class Side:
 
     def __init__(self, *, audited: bool) -> None:
         self.member = ServingMember()
-        self.site = self.member.v2_site((lambda request, answer: None) if audited else None)
+        self.site = self.member.v2_site((lambda request, user, answer: None) if audited else None)
         self.writers: list[RecordingWriter] = []
 
     def find(self, method: str, path: str, query: str, content_type: str) -> RequestHandler:

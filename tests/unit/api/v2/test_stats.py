@@ -30,7 +30,8 @@ class V2StatsTests(SynchronousTestCase):
         self.member.lose_leader()
         self.endpoint = V2Stats(self.member.member, "m0", self.stats)  # one that has not seen a leader yet
         self.endpoint.start()
-        self.site = v2_site(self.member.member, self.member.reconfiguration, self.endpoint, self.member.passwords, None)
+        member = self.member
+        self.site = v2_site(member.member, member.reconfiguration, self.endpoint, member.passwords, member.access, None)
 
     def start(self, *members: int) -> None:
         self.member = ServingMember(*map(started, members), clock=self.clock)

@@ -29,7 +29,7 @@ class ExposureTests(SynchronousTestCase):
         self.users, self.warnings = Users(enabled), logged_warnings(self)
         exposure = PortExposure(load_config(_LOCAL | options, {}), self.users)
         exposure.start()
-        (metric,) = exposure.collect()
+        metric, self.v2_metric = exposure.collect()
         return [sample.labels["port"] for sample in metric.samples if sample.value]
 
     def test_ports(self):
@@ -50,7 +50,7 @@ class ExposureTests(SynchronousTestCase):
 
     def test_users(self):
         """With users there is no warning, until authentication is disabled. Other changes do not repeat it."""
-        self.start({"listen-client-urls": "http://10.0.0.1:7", "enable-v2": "false"}, enabled=True)
+        self.start({"listen-client-urls": "http://10.0.0.1:7"}, enabled=True)
         counts = []
         for enabled in (True, False, False, True, False):
             self.users.change(enabled)
@@ -58,7 +58,8 @@ class ExposureTests(SynchronousTestCase):
         self.assertEqual(counts, [0, 1, 1, 1, 2])
 
     def test_v2(self):
-        """Users do not protect the v2 API."""
-        self.start({"listen-client-urls": "http://10.0.0.1:7"}, enabled=True)
-        (warning,) = self.warnings
-        self.assertIn("--enable-v2=false", warning)
+        """Users protect the v2 API, except with --enable-v2=true."""
+        for value, warnings, requires_root in (("", 0, 1), ("false", 0, 0), ("true", 1, 0)):
+            self.start({"listen-client-urls": "http://10.0.0.1:7", "enable-v2": value}, enabled=True)
+            self.assertEqual(["--enable-v2" in text for text in self.warnings], [True] * warnings, value)
+            self.assertEqual(self.v2_metric.samples[0].value, requires_root, value)

@@ -38,7 +38,7 @@ class HealthTests(SynchronousTestCase):
             def __init__(self, channel, endpoint, timeout_s):
                 self.endpoint = endpoint
 
-            async def request(self, method, path):
+            async def request(self, method, path, fields=None):
                 if (self.endpoint, path) not in pages:
                     raise RPCError(Code.UNAVAILABLE, "refused")
                 return HTTPResponse(503, json.dumps(pages[self.endpoint, path]).encode(), None, None)
