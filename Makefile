@@ -28,7 +28,7 @@ COMPILE = build/lock/bin/uv pip compile --quiet --universal --python-version=$(s
 # The process tests of the CI gate: a few for each real component, the slow ones first. None may assert on a duration.
 COMPONENT_TESTS := \
 	$(addprefix tests.system.,cluster.test_bucket cluster.test_cluster api.test_openapi api.test_http_curl \
-		api.test_http_nginx api.test_tenants cli.test_consul cli.test_consul_keys cli.test_consul_locks \
+		api.test_http_nginx api.test_routes api.test_tenants cli.test_consul cli.test_consul_keys cli.test_consul_locks \
 		cli.test_consul_nodes cli.test_consul_registration cli.test_haproxy cli.test_key_space cli.test_serve \
 		client.test_servers.PreloadedGeventGunicornTests client.test_interruptions.InterruptionTests.test_exception_at_every_step \
 		client.test_threads.ThreadTests monitoring.test_alerts process.test_lifecycle process.test_released process.test_chart.RenderingTests) \
