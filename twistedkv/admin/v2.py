@@ -14,7 +14,7 @@ from twistedkv.errors import KVError
 from twistedkv.pb.rpc_pb2 import MemberListRequest
 
 V2_RISK: Final = "ignores users and quotas, so any client can fill the database through it"
-V2_ADVICE: Final = "Unless a client needs that API, restart each member with --enable-v2=false"
+V2_ADVICE: Final = "Unless clients need that, restart each member without --enable-v2=true, or with --enable-v2=false"
 
 _TIMEOUT_S: Final = 2.0
 
@@ -45,4 +45,4 @@ async def v2_warning(channel: Channel) -> str:
             advertised = {Endpoint.parse(url) for member in members for url in member.clientURLs}
         if not await serving_v2(channel, advertised.difference(channel.endpoints)):
             return ""
-    return f"Warning: the v2 API is on, and {V2_RISK}. {V2_ADVICE}."
+    return f"Warning: the v2 API is open to all clients, and {V2_RISK}. {V2_ADVICE}."

@@ -134,6 +134,10 @@ class AccessControl:
         elif not call.caller.user and access is not RequiredAccess.OPTIONAL:
             raise UserEmptyError
 
+    def is_early(self, token: str) -> bool:
+        """Whether another member has issued this token, and this one has not applied the login yet."""
+        return _index_of(token) > self.applier.applied_index
+
     def is_revoked(self, peer: CallPeer) -> bool:
         """Whether the key of a client's certificate is revoked.
 
@@ -146,13 +150,12 @@ class AccessControl:
         try:
             self.admit(call)
         except InvalidAuthTokenError:
-            index = _index_of(token_of(call))
-            if index <= self.applier.applied_index:
+            token = token_of(call)
+            if not self.is_early(token):
                 raise
-            # Another member has issued the token, and this one has not applied the login yet.
             if call.method.kind.has_request_stream:
                 call.pause()  # Until the handler runs, nothing would receive the requests.
-            self.early_calls.add(call, index, partial(self._retry, handler, call))
+            self.early_calls.add(call, _index_of(token), partial(self._retry, handler, call))
             return
         handler(call)
 

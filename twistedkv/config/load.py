@@ -199,7 +199,8 @@ def _resolve(given: Mapping[str, RawSetting]) -> Config:
     values: dict[str, Any] = {}
     for name, option in OPTION_OF_FIELD.items():
         setting = settings[option.flag]
-        values[name] = None if option.kind is types.BOOL and not setting.text else _parse(option.kind, setting)
+        is_unset = option.kind is types.BOOL and not setting.text  # Only --enable-v2 has no default of its type.
+        values[name] = None if is_unset else _parse(option.kind, setting)
     by_flag = {option.flag: values[name] for name, option in OPTION_OF_FIELD.items()}
     values["feature_gates"] = gate_states(values["feature_gates"], by_flag)
     named = Path(f"{values['name']}.twistedkv")

@@ -182,6 +182,7 @@ def v2_access(store: V2Store, passwords: PasswordHasher, *, by_certificate: bool
     root = RootCheck(
         auth=AuthStore(lambda bucket, key, value: None),
         caller_of=lambda credentials, peer: NOBODY,
+        is_early=lambda token: False,
         is_optional=False,
         passwords=passwords,
         until_readable=lambda: succeed(None),

@@ -7,6 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPResponse, HTTPSConnection
 from pathlib import Path
 
+from tests.support.clients.v2 import V2Request
+from tests.support.clients.v2pages import ask
 from tests.support.security.pki import issue_user_certificate
 from tests.support.servers.cases.console import PASSWORD, MemberConsoleCase
 from tests.support.servers.launchers.production import AUTHENTICATION
@@ -60,12 +62,27 @@ class CertificateTests(MemberConsoleCase):
         self.assertIn("permission denied", certified.text)
 
     def test_few_rights(self) -> None:
-        """A user can neither guess the password of another one, nor use the v2 API, which does not know the users."""
+        """A user can neither guess the password of another one, nor use the v2 API."""
         self.enable_authentication()
         cookie = self.log_in(json.dumps({"user": "alice", "password": PASSWORD}))
         self.assertEqual(self.request("/ui/session", cookie=cookie).status, 200)
         self.assertEqual(self.request("/ui/v3/auth/authenticate", cookie=cookie).status, 404)
         self.assertEqual(self.request("/ui/v2", '{"key": "/"}', cookie=cookie).status, 403)
+
+    def test_v2_keys(self) -> None:
+        """root can use the v2 API. Where that API's own users apply, and none has its password, it is a guest."""
+        own_users = (("users/root", b'{"user": "root", "password": "v2"}'), ("enable", b""))
+        for option in ("--enable-v2=", "--enable-v2=true"):
+            self.start_server("--enable-ui", option)
+            replies = ask(
+                self.server, *(V2Request("PUT", f"/v2/auth/{path}".encode(), body) for path, body in own_users)
+            )
+            self.assertEqual([reply.status for reply in replies], [201, 200])
+            self.enable_authentication()
+            cookie = self.log_in(json.dumps({"user": "root", "password": PASSWORD}))
+            request = json.dumps({"method": "PUT", "key": "/a", "form": {"value": "1"}})
+            self.assertEqual(self.request("/ui/v2", request, cookie=cookie).status, 200, self.body)
+            self.assertEqual(json.loads(self.body)["node"]["value"], "1")
 
     def test_audit(self) -> None:
         """The audit trail has the user and address of the browser."""

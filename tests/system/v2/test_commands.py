@@ -11,10 +11,11 @@ from collections.abc import Callable
 from functools import partial
 
 from tests.support.clients.twistedkvctl import CommandCase
+from tests.support.clients.v2 import V2Request
 from tests.support.commands.v2 import V2Scenarios
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.processes import TwistedkvProcess
-from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.pb.rpc_pb2 import AuthenticateRequest, RangeRequest
 
 
 class V2Tests(V2Scenarios, CommandCase):
@@ -87,6 +88,32 @@ class V2Tests(V2Scenarios, CommandCase):
         self.assertIsNotNone(self.node("/a/new"))
         self.assertIn("Deleted 2 keys", self.answer_after(lambda: None, "delete", "/a"))
         self.assertIsNone(self.node("/a"))
+
+    def enable_authentication(self) -> str:
+        """Add the users root and shop, and return a token of root."""
+        for command in ("user add root:pw", "user add shop:pw", "auth enable"):
+            self.tkv(*command.split())
+        return self.client(self.server).call(AuthenticateRequest(name="root", password="pw")).message.token
+
+    def test_with_authentication(self) -> None:
+        """By default, the commands work only for root. doctor does not take the refusal for a sign of v2 keys."""
+        self.start_with_v2(("--bcrypt-cost=4",))
+        self.set("/key")
+        token = self.enable_authentication()
+        self.assertIn("--enable-v2=true", self.refusal("v2", "delete", "--yes", "--user=shop:pw"))
+        self.assertIn("1 new", self.tkv("v2", "export", "--yes", f"--auth-jwt-token={token}"))
+        self.assertIn("v2 export", self.tkv("doctor", "--user=root:pw"))
+        self.assertIn("keys: 1", self.tkv("v2", "delete", "--yes", "--user=root:pw"))
+        self.assertNotIn("v2 export", self.tkv("doctor", "--user=shop:pw"))
+        self.assertIn("1 new", self.tkv("v2", "import", "--yes", "--user=root:pw"))
+
+    def test_token_beside_users_of_the_v2_api(self) -> None:
+        """With --enable-v2=true, a client that has only a token is a guest there."""
+        self.start_with_v2(("--enable-v2=true", "--bcrypt-cost=4"))
+        self.set("/key")
+        self.v2.ask(V2Request("PUT", b"/v2/auth/users/root", b'{"user":"root","password":"v2"}'))
+        self.assertEqual(self.v2.ask(V2Request("PUT", b"/v2/auth/enable", b"")).status, 200)
+        self.assertIn("1 new", self.tkv("v2", "export", "--yes", f"--auth-jwt-token={self.enable_authentication()}"))
 
     def test_without_the_v2_api(self) -> None:
         """If the v2 API is off, the commands say so."""

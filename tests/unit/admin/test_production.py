@@ -117,4 +117,4 @@ class ExposureTests(SynchronousTestCase):
 
     def test_v2_api_on_one_member_is_reported(self):
         """The v2 API is reported even if only one member has it."""
-        self.assertEqual(self.found(with_v2={_THIRD}), [["--enable-v2=false"]])
+        self.assertEqual(self.found(with_v2={_THIRD}), [["--enable-v2=true", "--enable-v2=false"]])

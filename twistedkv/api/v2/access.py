@@ -49,9 +49,10 @@ _GUEST: Final = V2User(GUEST, roles=(GUEST,))  # This user stands for all client
 _MAX_VERDICTS: Final = 1_000
 _DENIALS: Final = (AuthFailedError, InvalidAuthTokenError, OldAuthRevisionError, PermissionDeniedError, UserEmptyError)
 _ONLY_ROOT: Final = (
-    "while authentication is enabled, the v2 API serves only users with the role root; --enable-v2=true opens it to "
-    "other clients, except for changes of members"
+    "while authentication is enabled, the v2 API serves only v3 users with the role root; --enable-v2=true opens it "
+    "to other clients, except for changes of members"
 )
+_FOR_MEMBERS: Final = "changing members requires a v3 user with the role root, even with --enable-v2=true"
 
 _log = Logger()
 
@@ -97,6 +98,7 @@ class RootCheck:
 
     auth: AuthStore
     caller_of: Callable[[str | VerifiedLogin, CallPeer], Caller]  # See AccessControl.caller_of.
+    is_early: Callable[[str], bool]  # See AccessControl.is_early.
     is_optional: bool  # Whether the operator has set --enable-v2=true.
     passwords: PasswordHasher
     until_readable: Callable[[], Deferred[None]]
@@ -115,7 +117,8 @@ class RootCheck:
             if user is None or ROOT not in user.roles:
                 raise PermissionDeniedError
         except _DENIALS as error:
-            raise RequestRefusedError(401, f"{error.text}: {_ONLY_ROOT}") from error
+            rule = _FOR_MEMBERS if self.is_optional else _ONLY_ROOT
+            raise RequestRefusedError(401, f"{error.text}: {rule}") from error
         return VerifiedLogin(caller.user, user.password)
 
     def is_still_valid(self, login: VerifiedLogin | None) -> bool:
@@ -139,9 +142,8 @@ class RootCheck:
         field = request.field("authorization")
         credentials = basic_credentials(field)
         if credentials is None:
-            with suppress(InvalidAuthTokenError):
-                return self.caller_of(field, request.peer)
-            await self.until_readable()  # Another member may have issued the token a moment ago.
+            if self.is_early(field):
+                await self.until_readable()
             return self.caller_of(field, request.peer)
         # Unlike a login, this needs no quorum, and neither do the reads of the v2 API.
         user = self.auth.find(credentials.user)

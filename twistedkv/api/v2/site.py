@@ -170,6 +170,7 @@ def v2_site(
     root = RootCheck(
         auth=applier.auth,
         caller_of=callers.caller_of,
+        is_early=callers.is_early,
         is_optional=member.config.enable_v2 is True,
         passwords=passwords,
         until_readable=requests.reads.until_readable,

@@ -169,6 +169,9 @@ class V2Client:
         if status >= HTTPStatus.BAD_REQUEST:
             text = str(found.get("message", status)) + (f": {found['cause']}" if found.get("cause") else "")
             if status == HTTPStatus.UNAUTHORIZED and text.endswith(_NO_V2_USER):
+                if fields.get("Authorization", "").startswith("Bearer "):  # Those users have no tokens.
+                    self._fields = {}
+                    return await self.request(method, target, form)
                 text += "; add --user NAME:PASSWORD for a user of the v2 API"
             raise V2RequestError(text, found.get("errorCode", 0))
         return found

@@ -186,11 +186,13 @@ class DefaultTests(RootCase):
         self.assertEqual(self.status("GET", "keys/a", login=token), 401)
 
     def test_token_that_is_not_known_yet(self):
-        """A member catches up before it refuses a token, which another member may just have issued."""
+        """A member waits for the log entry of a login at another member, but only if it does not have that entry."""
         self.member.enable_auth()
         self.member.peers.silent = True
-        waiting = self.send("GET", "keys/a", login="new.9")
-        self.member.tokens.issue("ops", "new.9", 0)
+        self.assertEqual(self.status("GET", "keys/a", login="expired.1"), 401)
+        token = f"new.{self.member.applier.applied_index}"
+        waiting = self.send("GET", "keys/a", login=token)
+        self.member.tokens.issue("ops", token, 0)
         self.member.confirm()
         self.assertEqual([answer.status for answer in waiting.answers], [200])
 
