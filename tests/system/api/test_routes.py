@@ -234,7 +234,7 @@ class RouteTests(ConsoleCase):
         """A client gets no response to any request, with or without its certificate. A member does."""
 
         def members(certificate, user):
-            context = ssl.create_default_context(cafile=self.server.tls.ca)
+            context = ssl.create_default_context(cafile=self.server.pki / "ca.crt")
             if certificate:
                 context.load_cert_chain(*(self.server.pki / f"{certificate}.{kind}" for kind in ("crt", "key")))
             connection = HTTPSConnection("127.0.0.1", self.server.peer_port, timeout=TIMEOUT_S, context=context)

@@ -17,12 +17,14 @@ from urllib.parse import quote
 
 from tests.support.clients.etcdctlv2 import v2_index
 from tests.support.clients.v2 import V2Client, V2Request, form
+from tests.support.servers.launchers import production
 from tests.support.servers.launchers.cluster import start_together, until
 from tests.support.servers.launchers.processes import EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess
 
 V2_OPTIONS: dict[type[ServerProcess], tuple[str, ...]] = {
     EtcdProcess: ("--enable-v2",),
-    TwistedkvProcess: (),  # it has the v2 API by default
+    # It has the v2 API by default, but with authentication, that API's own users apply only with the option.
+    TwistedkvProcess: ("--enable-v2",) if production.AUTHENTICATION in production.features else (),
 }
 
 
