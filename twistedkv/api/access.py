@@ -118,7 +118,7 @@ class AccessControl:
                 raise AuthFailedError
             return self._remember(credentials, Caller(credentials.user, self._store.revision))
         if token := credentials.removeprefix("Bearer "):
-            caller = self.tokens.owner(token, self._store.revision)
+            caller = self.tokens.owner(token, self.applier)
             if caller is None:
                 raise InvalidAuthTokenError
             return self._remember(credentials, caller)
@@ -136,7 +136,7 @@ class AccessControl:
 
     def is_early(self, token: str) -> bool:
         """Whether another member has issued this token, and this one has not applied the login yet."""
-        return _index_of(token) > self.applier.applied_index
+        return self.tokens.login_index(token.removeprefix("Bearer ")) > self.applier.applied_index
 
     def is_revoked(self, peer: CallPeer) -> bool:
         """Whether the key of a client's certificate is revoked.
@@ -155,7 +155,7 @@ class AccessControl:
                 raise
             if call.method.kind.has_request_stream:
                 call.pause()  # Until the handler runs, nothing would receive the requests.
-            self.early_calls.add(call, _index_of(token), partial(self._retry, handler, call))
+            self.early_calls.add(call, self.tokens.login_index(token), partial(self._retry, handler, call))
             return
         handler(call)
 
@@ -184,12 +184,6 @@ def token_of(call: Call) -> str:
     """The token in a call's headers; empty if there is none."""
     credentials = call.head.credentials
     return credentials.removeprefix("Bearer ") if isinstance(credentials, str) else ""
-
-
-def _index_of(token: str) -> int:
-    """The index of the log entry of the login, which is the index in a simple token plus 1; 0 for other tokens."""
-    _, dot, index = token.partition(".")
-    return int(index) + 1 if dot and index.isdecimal() and len(index) < 20 else 0
 
 
 def when_permitted(

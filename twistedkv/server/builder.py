@@ -279,7 +279,7 @@ def connect_tokens(applier: Applier, tokens: TokenProvider) -> None:
         if not auth.enabled:
             tokens.clear()
 
-    applier.set_token_issuer(lambda user, token: tokens.issue(user, token, auth.revision))
+    applier.set_token_issuer(lambda user, token: tokens.issue(user, token, applier))
     auth.on_password_changed.append(tokens.forget)
     auth.on_changed.append(clear_if_disabled)
 

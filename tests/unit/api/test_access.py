@@ -1,6 +1,7 @@
 """Identification of callers, and permissions for methods."""
 
 import json
+from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -11,10 +12,13 @@ from tests.support.protocols.httpfakes import RecordingWriter
 from twistedkv.api.access import REMEMBERED_S
 from twistedkv.api.http.gateway import JSONGateway
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.auth_pb2 import User
 from twistedkv.pb.methods import LEASE_KEEP_ALIVE, PUT, WATCH, Method, RequiredAccess
 from twistedkv.pb.raft_internal_pb2 import InternalAuthenticateRequest
 from twistedkv.protocols.rpc import Call, CallPeer, MethodTable, ServerMethod
 from twistedkv.server.auth import earlycalls
+from twistedkv.server.auth.tokens import SignedTokens
+from twistedkv.server.builder import connect_tokens
 from twistedkv.state.auth.caller import NOBODY
 
 EMPTY = "etcdserver: user name is empty"
@@ -102,7 +106,7 @@ class AccessControlTests(SynchronousTestCase):
         token = {"token": self.log_in("ann")}
         verified: list[str] = []
         owner = self.member.tokens.owner
-        self.patch(self.member.tokens, "owner", lambda text, revision: verified.append(text) or owner(text, revision))
+        self.patch(self.member.tokens, "owner", lambda text, state: verified.append(text) or owner(text, state))
         for _ in range(3):
             self.assertEqual(self.call(RequiredAccess.KEYS, token), "")
         self.assertEqual(len(verified), 1)
@@ -128,6 +132,34 @@ class AccessControlTests(SynchronousTestCase):
         call = self.begin(RequiredAccess.KEYS, {"token": f"abc.{index}"})
         self.assertEqual((call.done, self.handled), (False, []))
         self.assertEqual(self.log_in("ann"), f"abc.{index}")
+        self.assertEqual(self.handled, [call])
+
+    def use_signed_tokens(self):
+        self.access.tokens = SignedTokens(lambda: 2.0**33, "HS256", bytes(32), bytes(32), 60)
+        connect_tokens(self.member.applier, self.access.tokens)
+        self.enable()
+
+    def test_a_signed_token_ends_with_its_password_for_every_method(self):
+        """Other changes leave it valid for administrative calls, so that one login is enough for several of them."""
+        self.use_signed_tokens()
+        root, ann = ({"token": self.log_in(name)} for name in ("root", "ann"))
+        self.member.answer("UserDelete", pb.AuthUserDeleteRequest(name="ann"), "root")
+        self.assertEqual(
+            (self.call(RequiredAccess.ADMIN, root), self.call(RequiredAccess.IDENTITY, ann)), ("", INVALID)
+        )
+        self.member.answer("UserChangePassword", pb.AuthUserChangePasswordRequest(name="root", password="x"), "root")
+        self.assertEqual(self.call(RequiredAccess.ADMIN, root), INVALID)
+
+    def test_a_signed_token_of_a_password_that_this_member_has_not_seen_yet(self):
+        """The call waits until the member has applied the new password and the login."""
+        self.use_signed_tokens()
+        applier, change = self.member.applier, pb.AuthUserChangePasswordRequest(name="ann", hashedPassword="bmV3")
+        ahead = SimpleNamespace(auth=SimpleNamespace(revision=99, find=lambda _: User(password=b"new")), series="")
+        token = self.access.tokens.issue("ann", f".{applier.applied_index + 1}", ahead)
+        call = self.begin(RequiredAccess.KEYS, {"authorization": f"Bearer {token}"})
+        self.member.answer("UserChangePassword", change, "root")
+        self.assertEqual((call.done, self.handled), (False, []))
+        self.log_in("ann")
         self.assertEqual(self.handled, [call])
 
     def test_tokens_with_an_index_that_is_never_reached(self) -> None:

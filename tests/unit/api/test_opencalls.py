@@ -112,8 +112,10 @@ class OpenCallsTests(SynchronousTestCase):
         self.patch(self.member.access, "tokens", SignedTokens(lambda: 1e10, "HS256", bytes(32), bytes(32), 60))
         self.member.follow(2)  # so that the streams wait before they read
         auth, calls = self.member.applier.auth, []
-        for revision in (auth.revision - 1, auth.revision):
-            self.token = self.member.access.tokens.issue("ann", "", revision)
+        earlier = self.member.access.tokens.issue("ann", "", self.member.applier)
+        auth.apply(pb.AuthRoleAddRequest(name="first"))
+        for token in (earlier, self.member.access.tokens.issue("ann", "", self.member.applier)):
+            self.token = token
             calls.append(self.call("RangeStream", pb.RangeRequest(**PREFIX)))
         auth.apply(pb.AuthRoleAddRequest(name="other"))
         self.assertEqual([type(call.error) for call in calls], [OldAuthRevisionError, type(None)])

@@ -1,6 +1,6 @@
 """Calls that arrive before this member has applied the login that made their token.
 
-A simple token names the index of its login. Nobody has checked that index yet, so the log may never reach it.
+A token names the index of its login. Nobody has checked that index yet, so the log may never reach it.
 """
 
 from collections.abc import Callable

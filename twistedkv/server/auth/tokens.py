@@ -9,6 +9,7 @@ have no counterpart.
 Source: etcd ``server/auth/simple_token.go``, ``jwt.go`` and ``options.go``.
 """
 
+import hashlib
 import re
 import secrets
 import sys
@@ -22,6 +23,7 @@ from typing import Any, Final, Protocol
 from twistedkv.errors import Code, RPCError
 from twistedkv.files.home import expand_home
 from twistedkv.gocompat.durations import parse_duration_s
+from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import Caller
 
 DEFAULT_TTL_S: Final = 300.0
@@ -30,6 +32,7 @@ MAX_TOKENS: Final = 250_000  # The maximum number of simple tokens. Each takes a
 _LETTERS: Final = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 _PREFIX_LETTERS: Final = 16
 _JWT_METHODS: Final = (*(f"{kind}{bits}" for kind in ("HS", "RS", "PS", "ES") for bits in (256, 384, 512)), "EdDSA")
+_LOGIN: Final = "twistedkv_login"  # The name of our own claim. See SignedTokens.
 _PRIVATE_KEY: Final = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)
 
 
@@ -43,20 +46,18 @@ class TokenProvider(Protocol):
     def prefix(self) -> str:
         """Return the random part of a new token, which is written to the log."""
 
-    def issue(self, user: str, token: str, revision: int) -> str:
+    def issue(self, user: str, token: str, state: Applier) -> str:
         """Issue a token to a user. Every member calls this when it applies the log entry of a login.
 
         Args:
-            token: the prefix, a dot, and a log index.
-            revision: the auth revision.
+            token: the prefix, a dot, and the index of the previous log entry.
         """
 
-    def owner(self, token: str, revision: int) -> Caller | None:
-        """Return the user of a token; None if it is invalid.
+    def owner(self, token: str, state: Applier) -> Caller | None:
+        """Return the user of a token; None if it is invalid."""
 
-        Args:
-            revision: the current auth revision.
-        """
+    def login_index(self, token: str) -> int:
+        """Return the index of the log entry of a token's login; 0 if the token names none."""
 
     def forget(self, user: str) -> None:
         """Invalidate the tokens of ``user``."""
@@ -96,13 +97,13 @@ class SimpleTokens:
     def prefix(self) -> str:
         return "".join(secrets.choice(_LETTERS) for _ in range(_PREFIX_LETTERS))
 
-    def issue(self, user: str, token: str, revision: int) -> str:
+    def issue(self, user: str, token: str, state: Applier) -> str:
         now_s = self._seconds()
         self._logins[token] = _Login(Caller(sys.intern(user)), now_s)  # All tokens of a user share the name.
         self._drop_unused(now_s)
         return token
 
-    def owner(self, token: str, revision: int) -> Caller | None:
+    def owner(self, token: str, state: Applier) -> Caller | None:
         login = self._logins.get(token)
         if login is None:
             return None
@@ -112,9 +113,12 @@ class SimpleTokens:
             return None
         login.used_s = now_s
         self._logins.move_to_end(token)
-        if login.caller.revision != revision:
-            login.caller = Caller(login.caller.user, revision)
+        if login.caller.revision != state.auth.revision:
+            login.caller = Caller(login.caller.user, state.auth.revision)
         return login.caller
+
+    def login_index(self, token: str) -> int:
+        return _index_of(token)
 
     def forget(self, user: str) -> None:
         self._logins = OrderedDict((token, login) for token, login in self._logins.items() if login.caller.user != user)
@@ -132,7 +136,12 @@ class SimpleTokens:
 
 @dataclass(frozen=True, slots=True, repr=False)  # The keys must not appear in logs.
 class SignedTokens:
-    """JSON Web Tokens with the claims ``username``, ``revision`` and ``exp``."""
+    """JSON Web Tokens with etcd's claims ``username``, ``revision`` and ``exp``.
+
+    The auth revision alone does not end a token: administrative calls ignore it, and a restore sets it back. So the
+    tokens that a member issues also describe their login. They are valid only while the user has the same password, and
+    until a restore begins a new series. A cluster has no series in its first moments, or while etcd leads it.
+    """
 
     wall_s: Callable[[], float]  # The time of day.
     method: str  # The signature algorithm, such as RS256.
@@ -143,31 +152,55 @@ class SignedTokens:
     def prefix(self) -> str:
         return ""
 
-    def issue(self, user: str, token: str, revision: int) -> str:
+    def issue(self, user: str, token: str, state: Applier) -> str:
         import jwt
 
         if self.signing_key is None:
             raise RPCError(Code.UNKNOWN, "auth: token signing attempted with verify-only key")
-        claims = {"username": user, "revision": revision, "exp": int(self.wall_s() + self.ttl_s)}
-        return jwt.encode(claims, self.signing_key, self.method)
+        claims = {"username": user, "revision": state.auth.revision, "exp": int(self.wall_s() + self.ttl_s)}
+        login = {"token": token, "password_id": _password_id(user, state), "series": state.series}
+        return jwt.encode(claims | {_LOGIN: login}, self.signing_key, self.method)
 
-    def owner(self, token: str, revision: int) -> Caller | None:
-        import jwt
-
-        try:
-            claims = jwt.decode(token, self.verifying_key, [self.method], {"verify_aud": False, "verify_sub": False})
-        except jwt.PyJWTError:
-            return None
+    def owner(self, token: str, state: Applier) -> Caller | None:
+        claims = self._claims(token)
         user, claimed = claims.get("username"), claims.get("revision")
         if not isinstance(user, str) or not isinstance(claimed, (int, float)) or claimed < 0:
             return None
+        if login := claims.get(_LOGIN):
+            is_restored = login["series"] and state.series and login["series"] != state.series
+            if is_restored or login["password_id"] != _password_id(user, state):
+                return None
         return Caller(user, int(claimed))
 
+    def login_index(self, token: str) -> int:
+        login = self._claims(token).get(_LOGIN)
+        return _index_of(login["token"]) if login else 0
+
     def forget(self, user: str) -> None:
-        """Does nothing: the change of the user raises the auth revision, which makes its tokens invalid."""
+        """Does nothing: :meth:`owner` notices the change of the user."""
 
     def clear(self) -> None:
-        """Does nothing, like :meth:`forget`."""
+        """Does nothing: the auth revision has risen, which makes the tokens invalid for keys."""
+
+    def _claims(self, token: str) -> dict[str, Any]:
+        """The claims of a token; none if it has expired or its signature is wrong."""
+        import jwt
+
+        try:
+            return jwt.decode(token, self.verifying_key, [self.method], {"verify_aud": False, "verify_sub": False})
+        except jwt.PyJWTError:
+            return {}
+
+
+def _password_id(name: str, state: Applier) -> str:
+    """A value that changes whenever a user's password is set. Without the salt, it does not help to guess that."""
+    user = state.auth.find(name)
+    return "" if user is None else hashlib.blake2b(user.password, digest_size=16).hexdigest()
+
+
+def _index_of(token: str) -> int:
+    _, dot, index = token.partition(".")
+    return int(index) + 1 if dot and index.isdecimal() and len(index) < 20 else 0
 
 
 def open_tokens(option: str, ttl_s: float, seconds: Callable[[], float], wall_s: Callable[[], float]) -> TokenProvider:
@@ -202,12 +235,11 @@ def open_tokens(option: str, ttl_s: float, seconds: Callable[[], float], wall_s:
 
     try:
         signing_key, verifying_key = _load_keys(method, settings)
-        tokens = SignedTokens(wall_s, method, signing_key, verifying_key, jwt_ttl_s)
         if signing_key is not None:
-            tokens.issue("", "", 0)  # Fails if the key cannot be used with this method.
+            jwt.encode({}, signing_key, method)  # Fails if the key cannot be used with this method.
     except (OSError, ValueError, TypeError, jwt.PyJWTError) as error:
         raise TokenOptionError(f"--auth-token: {error}") from error
-    return tokens
+    return SignedTokens(wall_s, method, signing_key, verifying_key, jwt_ttl_s)
 
 
 def _load_keys(method: str, settings: Mapping[str, str]) -> tuple[Any, Any]:

@@ -180,7 +180,7 @@ class DefaultTests(RootCase):
     def test_signed_token_of_an_earlier_password(self):
         self.member.enable_auth()
         tokens = self.member.access.tokens = SignedTokens(lambda: 2.0**33, "HS256", b"k" * 32, b"k" * 32, 60)
-        token = tokens.issue("ops", "", self.member.applier.auth.revision)
+        token = tokens.issue("ops", "", self.member.applier)
         self.assertEqual(self.status("GET", "keys/a", login=token), 200)
         self.change("UserChangePassword", pb.AuthUserChangePasswordRequest(name="ops", password="new"))
         self.assertEqual(self.status("GET", "keys/a", login=token), 401)
@@ -192,7 +192,7 @@ class DefaultTests(RootCase):
         self.assertEqual(self.status("GET", "keys/a", login="expired.1"), 401)
         token = f"new.{self.member.applier.applied_index}"
         waiting = self.send("GET", "keys/a", login=token)
-        self.member.tokens.issue("ops", token, 0)
+        self.member.tokens.issue("ops", token, self.member.applier)
         self.member.confirm()
         self.assertEqual([answer.status for answer in waiting.answers], [200])
 

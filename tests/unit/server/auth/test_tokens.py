@@ -3,6 +3,7 @@
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from time import time  # noqa: TID251 - PyJWT compares with the system's clock
+from types import SimpleNamespace
 
 import jwt
 from cryptography import x509
@@ -15,9 +16,16 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.selection import slow
 from twistedkv.errors import RPCError
+from twistedkv.pb.auth_pb2 import User
 from twistedkv.server.auth import tokens as tokens_module
 from twistedkv.server.auth.tokens import SimpleTokens, TokenOptionError, TokenProvider, open_tokens
 from twistedkv.state.auth.caller import Caller
+
+
+def at(revision, password_hash=b"first", series="a"):
+    """The state of a cluster with the user alice, who is deleted if she has no hash."""
+    users = {"alice": User(password=password_hash)} if password_hash else {}
+    return SimpleNamespace(auth=SimpleNamespace(revision=revision, find=users.get), series=series)
 
 
 class SimpleTokensTests(SynchronousTestCase):
@@ -27,32 +35,32 @@ class SimpleTokensTests(SynchronousTestCase):
 
     def test_a_token_expires_after_its_last_use(self) -> None:
         """Each use extends the lifetime. The returned revision is always the current one."""
-        token = self.tokens.issue("alice", "x.7", 1)
+        token = self.tokens.issue("alice", "x.7", at(1))
         for revision in (1, 2):
             self.clock.advance(299)
-            self.assertEqual(self.tokens.owner(token, revision), Caller("alice", revision))
+            self.assertEqual(self.tokens.owner(token, at(revision)), Caller("alice", revision))
         self.clock.advance(301)
-        self.assertIsNone(self.tokens.owner(token, 2))
+        self.assertIsNone(self.tokens.owner(token, at(2)))
 
     def test_limit(self) -> None:
         """Beyond the limit, the token that was unused for the longest time is dropped."""
         self.patch(tokens_module, "MAX_TOKENS", 2)
-        self.tokens.issue("alice", "a.1", 1)
-        self.tokens.issue("alice", "b.2", 1)
-        self.tokens.owner("a.1", 1)
-        self.tokens.issue("alice", "c.3", 1)
-        self.assertEqual([each for each in ("a.1", "b.2", "c.3") if self.tokens.owner(each, 1)], ["a.1", "c.3"])
+        self.tokens.issue("alice", "a.1", at(1))
+        self.tokens.issue("alice", "b.2", at(1))
+        self.tokens.owner("a.1", at(1))
+        self.tokens.issue("alice", "c.3", at(1))
+        self.assertEqual([each for each in ("a.1", "b.2", "c.3") if self.tokens.owner(each, at(1))], ["a.1", "c.3"])
         self.assertEqual(self.tokens.count, 2)
 
     def test_invalidation(self) -> None:
         """The tokens of one user, or of all, can be invalidated."""
         for user, token in (("alice", "a.1"), ("bob", "b.2"), ("alice", "c.3"), ("bob", "d.4")):
-            self.tokens.issue(user, token, 1)
+            self.tokens.issue(user, token, at(1))
         self.tokens.forget("alice")
-        self.assertEqual([self.tokens.owner(each, 1) for each in ("a.1", "c.3")], [None, None])
-        self.assertEqual(self.tokens.owner("b.2", 1), Caller("bob", 1))
+        self.assertEqual([self.tokens.owner(each, at(1)) for each in ("a.1", "c.3")], [None, None])
+        self.assertEqual(self.tokens.owner("b.2", at(1)), Caller("bob", 1))
         self.tokens.clear()
-        self.assertIsNone(self.tokens.owner("b.2", 1))
+        self.assertIsNone(self.tokens.owner("b.2", at(1)))
 
     def test_prefixes_differ(self) -> None:
         """A prefix is 16 random letters."""
@@ -100,29 +108,50 @@ class SignedTokensTests(SynchronousTestCase):
                 (f"ES{size}", f"priv-key=DIR/ec{size}.key", f"pub-key=DIR/ec{size}.pub"),
             )
         for method, signing, verifying in methods:
-            token = self.open(f"jwt,sign-method={method},{signing}").issue("alice", "", 7)
+            token = self.open(f"jwt,sign-method={method},{signing}").issue("alice", "", at(7))
             for form in (".pub", ".crt", ".pem", ".both"):  # a certificate will do, also beside a private key
                 verifier = self.open(f"jwt,{verifying.replace('.pub', form)},sign-method={method}")
-                self.assertEqual(verifier.owner(token, 9), Caller("alice", 7))
-                self.assertIsNone(verifier.owner(token[:-6], 9))
-        self.assertRaises(RPCError, self.open("jwt,sign-method=RS256,pub-key=DIR/rsa.pub").issue, "alice", "", 1)
+                self.assertEqual(verifier.owner(token, at(9)), Caller("alice", 7))
+                self.assertIsNone(verifier.owner(token[:-6], at(9)))
+        self.assertRaises(RPCError, self.open("jwt,sign-method=RS256,pub-key=DIR/rsa.pub").issue, "alice", "", at(1))
 
     def test_invalid(self) -> None:
         """Expired tokens, those of another method, and those without a user or revision."""
         secret = b"s" * 64
         (self.directory / "secret").write_bytes(secret)
         tokens = self.open("jwt,sign-method=HS256,priv-key=DIR/secret,ttl=10m")
-        self.assertIsNotNone(tokens.owner(tokens.issue("alice", "", 1), 1))
+        self.assertIsNotNone(tokens.owner(tokens.issue("alice", "", at(1)), at(1)))
         self.now_s -= 601
-        self.assertIsNone(tokens.owner(tokens.issue("alice", "", 1), 1))
+        self.assertIsNone(tokens.owner(tokens.issue("alice", "", at(1)), at(1)))
         for claims, method in (
             ({"username": "alice", "revision": 1}, "HS512"),
             ({"username": "alice"}, "HS256"),
             ({"username": 7, "revision": 1}, "HS256"),
             ({"username": "alice", "revision": -1}, "HS256"),
         ):
-            self.assertIsNone(tokens.owner(jwt.encode(claims, secret, method), 1), claims)
-        self.assertIsNone(tokens.owner(jwt.encode({"username": "root", "revision": 1}, None, "none"), 1))
+            self.assertIsNone(tokens.owner(jwt.encode(claims, secret, method), at(1)), claims)
+        self.assertIsNone(tokens.owner(jwt.encode({"username": "root", "revision": 1}, None, "none"), at(1)))
+
+    def test_a_token_ends_with_its_password_and_its_series(self):
+        """A restore sets the auth revision back, so the token is from a later one."""
+        (self.directory / "secret").write_bytes(b"s" * 64)
+        tokens = self.open("jwt,sign-method=HS256,priv-key=DIR/secret")
+        token = tokens.issue("alice", ".4", at(9))
+        self.assertEqual(tokens.owner(token, at(5)), Caller("alice", 9))
+        for state in (at(5, b"second"), at(5, None), at(5, series="b"), at(9, series="b"), at(5, b"second", "")):
+            self.assertIsNone(tokens.owner(token, state))
+
+    def test_a_token_outlives_the_beginning_of_the_first_series(self):
+        (self.directory / "secret").write_bytes(b"s" * 64)
+        tokens = self.open("jwt,sign-method=HS256,priv-key=DIR/secret")
+        self.assertEqual(tokens.owner(tokens.issue("alice", ".4", at(9, series="")), at(9)), Caller("alice", 9))
+        self.assertEqual(tokens.owner(tokens.issue("alice", ".4", at(9)), at(9, series="")), Caller("alice", 9))
+
+    def test_tokens_of_other_programs_need_only_the_claims_of_etcd(self):
+        (self.directory / "secret").write_bytes(b"s" * 64)
+        tokens = self.open("jwt,sign-method=HS256,priv-key=DIR/secret")
+        token = jwt.encode({"username": "alice", "revision": 1000}, b"s" * 64, "HS256")
+        self.assertEqual((tokens.owner(token, at(9)), tokens.login_index(token)), (Caller("alice", 1000), 0))
 
     def test_options(self) -> None:
         """Each invalid option has an error message of one line."""
