@@ -234,6 +234,9 @@ class OtherOriginTests(PageCase):
         self.assertIsNone(self.fetch("/kv/a", method="DELETE"))
         for mode in ("cors", "no-cors"):  # the browser sends these without a preflight
             self.fetch("/txn", method="POST", body=TRANSACTION, mode=mode)
+            self.fetch("/v3/kv/deleterange", method="POST", body='{"key":"YQ=="}', mode=mode)
+        self.assertIsNone(self.fetch("/v3/kv/range", method="POST", body='{"key":"YQ=="}'))
+        self.assertIsNone(self.fetch("/v2/keys/"))
         self.listen("/kv/a")
         until("the stream is refused", lambda: self.has_given_up() or bool(self.seen("ready")))
         self.assertEqual(self.seen("ready"), [])

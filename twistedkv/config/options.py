@@ -178,8 +178,7 @@ class Config:
     )
     cors: tuple[str, ...] = _member(
         types.ORIGINS,
-        "Origins that may send cross-origin requests (CORS). * allows all for etcd's APIs, but none for the HTTP API.",
-        default="*",
+        "Origins whose web pages may use the APIs (CORS). * allows all for etcd's APIs, but none for the HTTP API.",
     )
     host_whitelist: tuple[str, ...] = _member(
         types.NAMES, "Host names accepted in HTTP requests without TLS; * or an empty value allows all.", default="*"

@@ -100,11 +100,7 @@ def parse_listen_urls(text: str, parse: Callable[[str], MemberURL] = parse_url) 
 
 def parse_origins(text: str) -> tuple[str, ...]:
     """Parse ``*`` or a list of origins (URLs). Each needs a port, even the default one."""
-    if text == "*":
-        return ("*",)
-    if not text:
-        raise ValueError
-    return tuple(map(str, parse_urls(text)))
+    return ("*",) if text == "*" else tuple(map(str, parse_urls(text)))
 
 
 def parse_cluster(text: str) -> InitialCluster:

@@ -15,6 +15,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
 from twistedkv.api.http.gateway import error_response
+from twistedkv.api.rest.origins import is_foreign
 from twistedkv.console.actions.routes import ACTIONS, STREAMS, Action, Stream
 from twistedkv.console.files import INDEX, StaticFile, find_file, security_fields
 from twistedkv.console.forwarding import METHODS, forward
@@ -106,7 +107,7 @@ class ConsoleSite:
             return _bodiless(FixedHandler(PAGE_NOT_FOUND) if file is None else _sent_file(file, head))
         if head.method != "POST":
             return _bodiless(FixedHandler(PAGE_NOT_FOUND))
-        if not field_of(head.fields, PROOF) or not _is_from_own_page(head):
+        if not field_of(head.fields, PROOF) or is_foreign(head.host, head.fields):
             return _bodiless(FixedHandler(_FOREIGN))
         request = _PageRequest(self, name, head, secure)
         if _cookie_of(head) in self.sessions:
@@ -332,18 +333,6 @@ def _cookie_of(head: RequestHead) -> str:
         if name == wanted:
             return secret
     return ""
-
-
-def _is_from_own_page(head: RequestHead) -> bool:
-    """Whether a request comes from a page of the same origin, or not from a browser.
-
-    Only the browser knows the scheme, because a proxy may end TLS. Older browsers, and all without TLS, send no
-    ``Sec-Fetch-Site``.
-    """
-    if site := field_of(head.fields, "sec-fetch-site"):
-        return site == "same-origin"
-    origin = field_of(head.fields, "origin")
-    return not origin or origin.partition("://")[2] == head.host
 
 
 def _set_cookie(name: str, secret: str, secure: bool) -> tuple[bytes, bytes]:

@@ -101,17 +101,18 @@ class HTTPOfEtcdTests(ServerCase):
                 self.assertEqual(json.loads(ours).get("code"), json.loads(theirs).get("code"), data)
 
     def test_hosts_and_origins_are_checked_alike(self) -> None:
-        """``--host-whitelist`` and ``--cors`` have the same effects as in etcd."""
+        """``--host-whitelist`` and ``--cors`` have the same effects as in etcd, which also serves foreign origins."""
         hosts = ("127.0.0.1", "x", "X", "x:1", "y", "y:1", "[::1]", "[::1]:1", "a:b:c", "")
-        origins = ("http://a:80", "http://a", "http://b:80")
+        origins = ("http://a:81", "https://c:1", "http://b:81")
         self.compare(
             [
                 *(request("/health", b"", "GET").replace(b"Host: x", b"Host: " + host.encode()) for host in hosts),
-                *(request(PUT, EMPTY_KEY, "POST", f"Origin: {origin}") for origin in origins),
+                *(request(PUT, EMPTY_KEY, "POST", f"Origin: {origin}") for origin in origins[:2]),
+                *(request("/health", b"", "GET", f"Origin: {origin}") for origin in origins),
                 *(request(PUT, b"", "OPTIONS", f"Origin: {origin}") for origin in origins),
             ],
-            AccessRules(frozenset(("http://a:80", "https://c:1")), frozenset(("127.0.0.1", "x", "::1"))),
-            ("--cors", "http://a:80,https://c:1", "--host-whitelist", "127.0.0.1,x,::1"),
+            AccessRules(frozenset(("http://a:81", "https://c:1")), frozenset(("127.0.0.1", "x", "::1"))),
+            ("--cors", "http://a:81,https://c:1", "--host-whitelist", "127.0.0.1,x,::1"),
         )
 
 

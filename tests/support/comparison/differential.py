@@ -56,10 +56,10 @@ _CHECK_EVERY = 250  # The number of steps between comparisons of the whole store
 
 
 class HashingProcess(TwistedkvProcess):
-    """A member that keeps the hashes of its compactions, as etcd always does."""
+    """A member that keeps the hashes of its compactions, and allows all origins, as etcd does by default."""
 
     def _arguments(self) -> list[str]:
-        return [*super()._arguments(), "--compact-hash-check-enabled=true"]
+        return [*super()._arguments(), "--compact-hash-check-enabled=true", "--cors=*"]
 
 
 class Side(Protocol):

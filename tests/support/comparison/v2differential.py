@@ -22,7 +22,7 @@ from tests.support.servers.launchers.processes import EtcdProcess, ServerProcess
 from tests.support.servers.launchers.shared import V2_OPTIONS, start_for_v2, start_shared
 
 # Without this option, a member that has just started refuses membership changes.
-_NOT_STRICT = "--strict-reconfig-check=false"
+_OPTIONS = ("--strict-reconfig-check=false", "--cors=*")  # The second is etcd's default.
 TABLES = {
     "directories": DIRECTORIES,
     "parameters": PARAMETERS,
@@ -167,7 +167,7 @@ def shared_pair(*kinds: type[ServerProcess]) -> ComparedServers:
                 server.kill9()
         else:
             return _SHARED.setdefault(kinds, shared).pair
-    servers = start_shared(*kinds, options=[_NOT_STRICT])
+    servers = start_shared(*kinds, options=_OPTIONS)
     return _SHARED.setdefault(kinds, Shared(servers, ComparedServers(*map(V2Client, servers)))).pair
 
 
@@ -204,7 +204,7 @@ def main(arguments: list[str]) -> int:
         with tempfile.TemporaryDirectory() as scratch:
             tls = None if chosen.plaintext else TLSFiles.make(Path(scratch) / "tls")
             servers = [
-                kind(Path(scratch) / f"{n}", tls, (*V2_OPTIONS[kind], _NOT_STRICT)) for n, kind in enumerate(kinds)
+                kind(Path(scratch) / f"{n}", tls, (*V2_OPTIONS[kind], *_OPTIONS)) for n, kind in enumerate(kinds)
             ]
             try:
                 start_for_v2(servers)

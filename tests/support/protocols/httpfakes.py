@@ -279,7 +279,7 @@ class Wire:
             self.clock.seconds,
             self.gateway,
             self.v2,
-            rules or AccessRules(),
+            rules or AccessRules(frozenset(("*",))),  # As in etcd, whose responses the tests expect.
         )
         self.server = HTTP1Server(self.clock, self.site, self.write_batch)
         self.protocol = self.server.connection(peer)

@@ -506,12 +506,41 @@ class AccessTests(SynchronousTestCase):
     """Origins and hosts."""
 
     def test_allowed_origins(self) -> None:
-        """Only allowed origins get the CORS field that permits access."""
-        rules = AccessRules(origins=frozenset(("http://a",)))
-        for origin, allowed in (("http://a", "http://a"), ("http://b", None)):
-            data = request("/v3/kv/put", b'{"key":"Zm9v"}', "POST", f"Origin: {origin}")
-            status, headers, _ = parse(Wire(rules=rules).send(data))
-            self.assertEqual((status, headers.get("access-control-allow-origin")), (200, allowed))
+        """Only allowed origins are served, and get the CORS field. Browsers leave out the default port."""
+        for named, origin, expected in (
+            ("http://A:80", "http://a", (200, "http://a")),
+            ("http://a:80", "http://a:81", (403, None)),
+            ("*", "http://b", (200, "*")),
+        ):
+            data = request("/v3/kv/put", b'{"key":"Zm9v"}', "POST", f"Origin: {origin}", "Sec-Fetch-Site: cross-site")
+            status, headers, _ = parse(Wire(rules=AccessRules(frozenset([named]))).send(data))
+            self.assertEqual((status, headers.get("access-control-allow-origin")), expected)
+
+    def test_foreign_pages_are_refused_by_default(self):
+        """The gateway, its WebSockets and the v2 API refuse them, also where a browser sends no preflight."""
+        socket = ("Upgrade: websocket", "Connection: Upgrade", "Sec-WebSocket-Version: 13")
+        for page in ("Origin: https://elsewhere", "Origin: null", "Sec-Fetch-Site: cross-site"):
+            for data in (
+                request("/v3/kv/put", b'{"key":"Zm9v"}', "POST", page, "Content-Type: text/plain"),
+                request("/v3beta/kv/put", b'{"key":"Zm9v"}', "POST", page),
+                request("/%763/kv/put", b'{"key":"Zm9v"}', "POST", page),
+                request("/v3/watch", b"", "GET", page, *socket, f"Sec-WebSocket-Key: {'A' * 22}=="),
+                request("/v2/keys/a", b"value=1", "POST", page, "Content-Type: application/x-www-form-urlencoded"),
+                request("/v2/keys/a", b"", "GET", page),
+            ):
+                status, headers, _ = parse(Wire(rules=AccessRules()).send(data))
+                self.assertEqual((status, headers.get("access-control-allow-origin")), (403, None), data)
+
+    def test_programs_own_pages_and_links_to_the_version_are_served_by_default(self):
+        """No response lets another origin read it, and no preflight succeeds."""
+        for data in (
+            PUT,
+            request("/v3/kv/put", b'{"key":"Zm9v"}', "POST", "Origin: http://x"),
+            request("/version", b"", "GET", "Sec-Fetch-Site: cross-site"),
+            request("/v3/kv/put", b"", "OPTIONS", "Origin: https://elsewhere"),
+        ):
+            status, headers, _ = parse(Wire(rules=AccessRules()).send(data))
+            self.assertEqual((status, headers.get("access-control-allow-origin")), (200, None), data)
 
     def test_allowed_hosts(self) -> None:
         """Without TLS, requests for other hosts are refused (CVE-2018-5702)."""

@@ -1,7 +1,8 @@
 """Routes requests to the HTTP API, the JSON gateway, the v2 API, or the endpoints for health, version and metrics.
 
-Before that, it checks host and origin like etcd, and redirects paths that are not clean (``//``, ``..``). The HTTP API
-has its own rules for origins, and its paths are never cleaned.
+Before that, it checks host and origin, and redirects paths that are not clean (``//``, ``..``). The HTTP API has its
+own rules for origins, and its paths are never cleaned. etcd serves foreign origins, and only omits the CORS fields.
+That does not stop a POST that needs no preflight, so the gateway and the v2 API refuse them here.
 
 Sources: etcd 3.5 ``server/embed/serve.go``, accessController; Go's ``net/http`` ServeMux for clean paths, and
 ``net/url/url.go`` for their encoding; the responses of etcd 3.5.33.
@@ -19,9 +20,11 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.api.http.endpoints import Query
-from twistedkv.api.http.gateway import PREFIXES, JSONGateway
+from twistedkv.api.http.gateway import PREFIXES, JSONGateway, error_response
+from twistedkv.api.rest.origins import as_browsers_write, describe_foreign, is_foreign
 from twistedkv.api.rest.site import RestSite, is_api_path
 from twistedkv.api.v2.site import MAX_BODY_BYTES, V2Site
+from twistedkv.errors import Code
 from twistedkv.gocompat.words import quote as go_quote
 from twistedkv.protocols.http import (
     CORS,
@@ -71,11 +74,11 @@ class AccessRules:
     """Which origins and host names are allowed; ``*`` allows all.
 
     Args:
-        origins: web pages from these origins may read the responses (``--cors``).
+        origins: web pages from these origins may use etcd's APIs (``--cors``).
         hosts: host names that clients without TLS may use for this server (``--host-whitelist``). Empty allows all.
     """
 
-    origins: frozenset[str] = frozenset(("*",))
+    origins: frozenset[str] = frozenset()
     hosts: frozenset[str] = frozenset(("*",))
 
     def refusal_of(self, host: str) -> CompleteResponse | None:
@@ -87,11 +90,11 @@ class AccessRules:
         return None if name in self.hosts else error_text(421, _UNKNOWN_HOST.format(go_quote(name.encode("latin-1"))))
 
     def cors(self, head: RequestHead) -> HeaderFields:
-        """The CORS header fields of the response."""
+        """The CORS header fields of the response; NO_FIELDS unless the request's origin is allowed."""
         if "*" in self.origins:
             return CORS
         origin = field_of(head.fields, "origin")
-        if origin not in self.origins:
+        if origin not in map(as_browsers_write, self.origins):
             return NO_FIELDS
         return HeaderFields([*CORS.pairs[:-1], (b"Access-Control-Allow-Origin", origin.encode("latin-1"))])
 
@@ -148,6 +151,9 @@ class HTTPSite:
             clean = _clean(path)
             if clean != path and method != "CONNECT":
                 return bodiless(FixedHandler(_redirection(head, clean)), cors)
+        if cors is NO_FIELDS and path.startswith((*PREFIXES, "/v2/")) and is_foreign(head.host, head.fields):
+            reason = describe_foreign(field_of(head.fields, "origin"))
+            return bodiless(FixedHandler(error_response(Code.PERMISSION_DENIED, f"{reason}.")), cors)
         if self.gateway is not None and path.startswith(PREFIXES):
             handler = self.gateway.find("POST" if head.wants_websocket else method, path, head.fields)
             if head.wants_websocket:

@@ -1,7 +1,7 @@
 """Keeps browsers from running stored values, and pages of other origins from using a browser's credentials.
 
 A browser sends its certificate, and a password that it has remembered, for any page. So a request from another origin
-is refused before it does anything, unless ``--cors`` names that origin. The default ``*`` names none.
+is refused before it does anything, unless ``--cors`` names that origin. ``*`` names none.
 
 Source: the Fetch standard (CORS, ``Cross-Origin-Resource-Policy``) and Fetch Metadata (``Sec-Fetch-Site``).
 """
@@ -47,25 +47,38 @@ class AllowedOrigins:
     """
 
     def __init__(self, named: Iterable[str]) -> None:
-        self._fields = {origin: _fields_for(origin) for origin in map(_as_browsers_write, named) if origin != "*"}
+        self._fields = {origin: _fields_for(origin) for origin in map(as_browsers_write, named) if origin != "*"}
         # The cache helps because clients send the same fields with each request.
         self.admit = lru_cache(256)(self._admit)
 
     def _admit(self, host: str, fields: tuple[tuple[str, str], ...]) -> HeaderFields:
         """The header fields for each response to a request. Raises a ProblemError if it comes from a foreign page."""
-        origin, site = field_of(fields, "origin"), field_of(fields, "sec-fetch-site")
+        origin = field_of(fields, "origin")
         if origin in self._fields:
             return self._fields[origin]
-        # Only the browser knows the scheme, because a proxy may end TLS. But without TLS it sends no Sec-Fetch-Site.
-        is_own = site in _OWN_SITES if site else not origin or origin.partition("://")[2] == host
-        if is_own:
-            return PROTECTION
-        page = f"The origin {quoted(origin)}" if origin else "A page or a link of another origin"
-        detail = f"{page} may not use this API. Start the member with --cors and that origin; * is not enough."
-        raise ProblemError(ProblemKind.FOREIGN_ORIGIN, detail)
+        if is_foreign(host, fields):
+            raise ProblemError(ProblemKind.FOREIGN_ORIGIN, f"{describe_foreign(origin)}; * is not enough.")
+        return PROTECTION
 
 
-def _as_browsers_write(origin: str) -> str:
+def is_foreign(host: str, fields: tuple[tuple[str, str], ...]) -> bool:
+    """Whether a browser has sent a request for a page of another origin.
+
+    Only the browser knows the scheme, because a proxy may end TLS. But without TLS it sends no ``Sec-Fetch-Site``.
+    """
+    if site := field_of(fields, "sec-fetch-site"):
+        return site not in _OWN_SITES
+    origin = field_of(fields, "origin")
+    return bool(origin) and origin.partition("://")[2] != host
+
+
+def describe_foreign(origin: str) -> str:
+    """Say why a request of a foreign page is refused, and what to do."""
+    page = f"The origin {quoted(origin)}" if origin else "A page or a link of another origin"
+    return f"{page} may not use this API. Start the member with --cors and that origin"
+
+
+def as_browsers_write(origin: str) -> str:
     """Write an origin as browsers do: in lower case, and without the default port, which ``--cors`` requires."""
     origin = origin.lower()
     return origin.removesuffix(_DEFAULT_PORTS.get(origin.partition(":")[0], ""))

@@ -7,7 +7,7 @@ from tests.support.servers.cases.case import ServerCase
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.processes import HANG_S, ServerProcess, free_ports
 
-_ORIGIN = "http://app.example:80"
+_ORIGIN = "http://app.example:8080"
 
 
 def _ask(port: int, method: str, path: str, **fields: str) -> HTTPResponse:

@@ -244,8 +244,8 @@ class PlainTests(SynchronousTestCase):
         """Host checks use ``:authority``, which replaces the Host header in HTTP/2."""
         rules = AccessRules(origins=frozenset(("http://a:80",)), hosts=frozenset(("x",)))
         client = Client(Wire(rules=rules))
-        fields = client.answer(client.ask("GET", "/version", b"", ("origin", "http://a:80")))[1]
-        self.assertEqual(fields["access-control-allow-origin"], "http://a:80")
+        fields = client.answer(client.ask("GET", "/version", b"", ("origin", "http://a")))[1]
+        self.assertEqual(fields["access-control-allow-origin"], "http://a")
         client = Client(Wire(rules=AccessRules(hosts=frozenset(("y",)))))
         self.assertEqual(client.answer(client.ask("GET", "/version"))[0], 421)
 
