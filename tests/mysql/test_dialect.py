@@ -161,6 +161,9 @@ class OwnServerTests(SynchronousTestCase):
         self.assertIn("set ssl-ca", refusal(f"{url}?ssl-ca={wrong}"))
         self.assertIn("set ssl-ca", refusal(f"{url}?tls=true"))
         self.assertIn("a name from the server's certificate", refusal(f"{misnamed}?ssl-ca={ca.certificate}"))
+        elsewhere = url.replace("127.0.0.1", "127.1")  # This is a host name, so it may belong to another machine.
+        self.assertIn("set ssl-ca", refusal(elsewhere))
+        self.assertEqual(refusal(f"{elsewhere}?ssl-mode=preferred"), "")
         self.assertIn("cannot load", refusal(f"{url}?ssl-ca={other}/missing"))
         run(url, "SET GLOBAL read_only = ON")
         self.assertIn("name the primary", refusal(url))

@@ -21,10 +21,13 @@ def is_wildcard(host: str) -> bool:
 
 
 def is_local(url: MemberURL) -> bool:
-    """Whether only this machine can reach a server at ``url``. Host names are not looked up."""
-    if url.is_socket or url.host.lower() == "localhost":
-        return True
-    return is_address(url.host) and ip_address(url.host).is_loopback
+    """Whether only this machine can reach a server at ``url``."""
+    return url.is_socket or is_loopback(url.host)
+
+
+def is_loopback(host: str) -> bool:
+    """Whether ``host`` is ``localhost`` or a loopback address. Other names are not looked up."""
+    return ip_address(host).is_loopback if is_address(host) else host.lower() == "localhost"
 
 
 def own_addresses(host: str) -> list[str]:

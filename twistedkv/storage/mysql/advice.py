@@ -55,7 +55,7 @@ _ADVICE = {
     (1665,): "set binlog_format to ROW on the server",
     (1820, 1862): "set a new password with ALTER USER {user}",
     (2002, 2003, 2006, 2013): "check host and port in --storage, and that the server is running",
-    (2026,): "check ssl-mode and the files in --storage, and that the server has TLS turned on",
+    (2026,): "check the files in --storage, and turn on the server's TLS; on a trusted network, set ssl-mode=disabled",
     (2059,): "give the user another method to log in with: ALTER USER {user} IDENTIFIED BY '…'",
     (3032,): "turn off offline_mode on the server, or name all servers in --storage, separated by commas",
     (3100,): "see the server's log; a large snapshot needs a higher group_replication_transaction_size_limit",

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
+from twistedkv.config.addresses import is_loopback
 from twistedkv.storage.urls import with_query
 
 SCHEMES: Final = ("mysql", "mariadb", "mysql+pymysql", "mariadb+pymysql")
@@ -63,7 +64,7 @@ class MySQLURL:
         else:
             servers = ""
             parameters["unix-socket"] = first.host
-        if with_tls and self.tls != {"ssl-mode": "preferred"}:
+        if with_tls and self.tls != {"ssl-mode": _default_mode(self.servers)}:
             parameters.update(self.tls)
         query = [f"{name}={quote(value)}" for name, value in parameters.items()]
         return with_query(f"mysql://{user}{servers}/{quote(self.database, safe='')}", query)
@@ -90,7 +91,13 @@ def parse(url: str) -> MySQLURL:
     if len(hosts) > 1 and not all(hosts):
         raise ValueError("each comma must be between two servers")
     servers = (ServerAddress(socket, 0),) if socket else tuple(map(_server, hosts))
+    tls.setdefault("ssl-mode", _default_mode(servers))
     return MySQLURL(user, password, servers, unquote(parts["database"]), tls)
+
+
+def _default_mode(servers: tuple[ServerAddress, ...]) -> str:
+    """A server on another machine has to prove its identity before it gets the password and the data."""
+    return "preferred" if all(not port or is_loopback(host) for host, port in servers) else "verify_identity"
 
 
 def _server(text: str) -> ServerAddress:
@@ -113,8 +120,9 @@ def _parameters(query: str) -> dict[str, str]:
             found[name] = value
         elif name not in _IGNORED:  # A misspelled parameter must not turn the verification off.
             raise ValueError(f"its parameters must be name=value, with the names {', '.join(_PARAMETERS)}")
-    default = "verify_identity" if "ssl-ca" in found or "ssl-cert" in found else "preferred"
-    mode = found["ssl-mode"] = found.get("ssl-mode", default).lower().replace("-", "_")
+    if found.keys() <= {"unix-socket"}:
+        return found
+    mode = found["ssl-mode"] = found.get("ssl-mode", "verify_identity").lower().replace("-", "_")
     if mode not in SSL_MODES:
         raise ValueError(f"ssl-mode must be one of {', '.join(SSL_MODES)}")
     if "ssl-ca" in found and not mode.startswith("verify"):

@@ -20,9 +20,15 @@ ADVICE_BY_TEXT = (
     ('permission denied for database "(.*?)"', "as its owner, run GRANT CONNECT ON DATABASE {name} TO {user}"),
     ("pg_hba.conf", "allow this connection in the server's pg_hba.conf"),
     ("too many (?:conn|clients)|connection slots", "end other sessions, or raise the server's limit"),
-    ("root certificate file|certificate verify failed", "set sslrootcert in --storage to the file of the server's CA"),
+    (
+        "root certificate file|certificate verify failed|signature failure",
+        "set sslrootcert in --storage to the file of the server's CA",
+    ),
     ("does not match host name", "use a name from the server's certificate as the host in --storage"),
-    ("server does not support SSL", "turn on ssl on the server, or change sslmode in --storage"),
+    (
+        "server does not support SSL",
+        "turn on ssl on the server; on a trusted network, set sslmode=disable in --storage",
+    ),
     ("invalid connection option", "remove it from --storage; write a setting of the server as options=-cNAME%3DVALUE"),
     ("definition of service|service file", "check service in --storage, and ~/.pg_service.conf or PGSERVICEFILE"),
     ("the database system is", "start the member again when the server is ready"),

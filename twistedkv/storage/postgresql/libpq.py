@@ -8,6 +8,7 @@ import re
 import socket
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
+from itertools import zip_longest
 from secrets import randbits
 from selectors import EVENT_READ, DefaultSelector
 from threading import Lock
@@ -19,6 +20,7 @@ from psycopg.abc import AdaptContext, ConnMapping
 from psycopg.conninfo import conninfo_attempts, make_conninfo
 from psycopg.errors import Diagnostic, error_from_result
 
+from twistedkv.config.addresses import is_loopback
 from twistedkv.storage.sql.drivers import require_names
 from twistedkv.storage.sql.remote import liveness
 from twistedkv.storage.sql.remote.liveness import LivenessMonitor, SessionStatus, traffic_of
@@ -214,15 +216,28 @@ def complete(parameters: Mapping[str, str]) -> dict[str, str]:
 
     psycopg tries the servers one by one, but does not read service files.
 
+    libpq's default ``sslmode``, ``prefer``, gives the password and the data to whoever answers. For a server on another
+    machine, the default is ``verify-full`` instead. ``prefer`` in a service file looks like the default.
+
     Raises:
         ProgrammingError: libpq does not know a parameter.
     """
     # libpq looks everything up, and then stops at the invalid value before it connects.
-    lookup = pq.PGconn.connect_start(make_conninfo("", **{**parameters, "sslmode": "invalid"}).encode())
+    lookup = pq.PGconn.connect_start(make_conninfo("", **{**parameters, "target_session_attrs": "invalid"}).encode())
     found = {option.keyword.decode(): option.val.decode(errors="replace") for option in lookup.info if option.val}
     lookup.finish()
     wanted = (*_ADDRESS, "user", "load_balance_hosts", *TIME_LIMITS)
-    return {**TIME_LIMITS, **{name: found[name] for name in wanted if name in found}, **parameters}
+    completed = {**TIME_LIMITS, **{name: found[name] for name in wanted if name in found}, **parameters}
+    hosts = zip_longest(found.get("hostaddr", "").split(","), found.get("host", "").split(","), fillvalue="")
+    is_local = all(_is_local(address or host) for address, host in hosts)
+    if not is_local and found.get("sslmode") == "prefer" and "PGSSLMODE" not in os.environ:
+        completed.setdefault("sslmode", "verify-full")
+    return completed
+
+
+def _is_local(host: str) -> bool:
+    """Whether a host of libpq is a loopback address, or a socket: the default one, a path, or an abstract name."""
+    return host[:1] in ("", "/", "@") or is_loopback(host)
 
 
 def connect(

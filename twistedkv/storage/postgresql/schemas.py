@@ -35,6 +35,12 @@ _ELSEWHERE: Final = (
     "SELECT relnamespace::regnamespace::text FROM pg_class"
     " WHERE relname = 'key_revisions' AND to_regclass('key_revisions') IS NULL"
 )
+# This selects a row if new tables in a schema would get privileges for the roles of Supabase's Data API.
+_PUBLISHED: Final = (
+    "SELECT FROM pg_default_acl, aclexplode(defaclacl) JOIN pg_roles ON pg_roles.oid = grantee"
+    " WHERE pg_get_userbyid(defaclrole) = current_user AND defaclobjtype = 'r' AND rolname IN ('anon', 'authenticated')"
+    " AND defaclnamespace IN (0, quote_ident(%s)::regnamespace::oid)"
+)
 _NAME: Final = re.compile(r'"(?P<quoted>(?:[^"]|"")*)"|(?P<plain>[^,\s]+)')
 
 _log = Logger()
@@ -60,7 +66,7 @@ class MemberSchema:
         """Confine a new driver connection to the schema, or close it and raise an error.
 
         Raises:
-            BackendError: it is unclear which tables belong to this member.
+            BackendError: it is unclear which tables belong to this member, or new ones would be public.
         """
         try:
             self._enter(connection)
@@ -88,6 +94,12 @@ class MemberSchema:
         tables = _tables_in(connection, path)
         if self._name is None:
             self._check(_first_named(setting, path), tables)
+            if path[0] not in tables and connection.execute(_PUBLISHED, (path[0],)).rowcount:
+                raise BackendError(
+                    f"{self._database}: default privileges would open the tables in the schema {path[0]} to the roles "
+                    "anon or authenticated, and so to Supabase's Data API; create a private schema, or revoke these "
+                    "privileges: see tkv help reference/databases"
+                )
             self._name = path[0]
         is_pooled = backend_pid != connection.info.backend_pid
         if is_pooled and path[:1] == [self._name] and tables.keys() <= {self._name}:

@@ -32,6 +32,20 @@ class URLTests(SynchronousTestCase):
             self.assertFalse(is_complete)
             self.assertNotIn("secret", f"{found} {shown} {canonical_storage(url)}")
 
+    def test_servers_on_other_machines_are_verified_by_default(self):
+        for rest, mode in (
+            ("db.example/kv", "verify_identity"),
+            ("localhost,10.0.0.2/kv", "verify_identity"),
+            ("tcp(db:3306)/kv?parseTime=true", "verify_identity"),
+            ("db/kv?ssl-mode=preferred", "preferred"),
+            ("db/kv?tls=false", "disabled"),
+            ("LocalHost,127.0.0.2,[::1]/kv", "preferred"),
+            ("db/kv?unix-socket=/run/my.sock", "preferred"),
+            ("localhost/kv?ssl-ca=ca.crt", "verify_identity"),
+        ):
+            for url in (f"mysql://{rest}", shown_storage(f"mysql://{rest}").url):
+                self.assertEqual(parse(url).tls["ssl-mode"], mode, url)
+
     def test_invalid(self) -> None:
         """An invalid URL is refused, also if it would silently weaken TLS, and no part of it is shown."""
         for rest in (
