@@ -181,7 +181,10 @@ class Config:
         "Origins whose web pages may use the APIs (CORS). * allows all for etcd's APIs, but none for the HTTP API.",
     )
     host_whitelist: tuple[str, ...] = _member(
-        types.NAMES, "Host names accepted in HTTP requests without TLS; * or an empty value allows all.", default="*"
+        types.NAMES,
+        "Host names accepted in HTTP requests without TLS. * or an empty value allows all, except that browsers must "
+        "use localhost or an address if all http:// URLs are on loopback.",
+        default="*",
     )
     watch_progress_interval_s: float = _member(
         types.DURATION_OR_ZERO,

@@ -9,7 +9,9 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from email.utils import formatdate
 from http import HTTPStatus
+from ipaddress import ip_address
 from typing import Final, NamedTuple, Protocol
+from urllib.parse import urlsplit
 
 from twistedkv.protocols.rpc import CallPeer
 
@@ -57,6 +59,22 @@ def field_of(fields: tuple[tuple[str, str], ...], name: str) -> str:
         if field_name == name:
             return value
     return ""
+
+
+def may_be_rebound(host: str, user_agent: str, language: str) -> bool:
+    """Whether these header fields are a browser's, with a name that a foreign page may control (DNS rebinding).
+
+    Other clients may use any name, such as an alias in ``/etc/hosts``.
+    """
+    if not user_agent.startswith("Mozilla/") and language in ("", "*"):  # A script may replace User-Agent.
+        return False
+    try:
+        name = urlsplit(f"//{host}").hostname or ""
+        if name != "localhost" and not name.endswith(".localhost"):
+            ip_address(name)
+    except ValueError:
+        return True
+    return False
 
 
 class HeaderFields:

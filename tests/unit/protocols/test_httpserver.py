@@ -542,6 +542,22 @@ class AccessTests(SynchronousTestCase):
             status, headers, _ = parse(Wire(rules=AccessRules()).send(data))
             self.assertEqual((status, headers.get("access-control-allow-origin")), (200, None), data)
 
+    def test_browser_cannot_reach_loopback_by_a_foreign_name(self):
+        """Programs may use any name, and so may a browser behind a proxy that ends TLS."""
+        browser, local = "Accept-Language: en", AccessRules(is_plain_local=True)
+        for rules, host, fields, expected in (
+            (local, "rebound.example:2379", [browser], 421),
+            (local, "rebound.example", ["User-Agent: Mozilla/5.0"], 421),
+            (local, "localhost:2379", [browser], 200),
+            (local, "[::1]:2379", [browser], 200),
+            (local, "alias:2379", [], 200),
+            (local, "kv.example", [browser, "Sec-Fetch-Site: same-origin"], 200),
+            (AccessRules(hosts=frozenset(["alias"]), is_plain_local=True), "alias:2379", [browser], 200),
+            (AccessRules(), "kv.example:2379", [browser], 200),
+        ):
+            data = request("/version", b"", "GET", *fields).replace(b"Host: x", f"Host: {host}".encode())
+            self.assertEqual(parse(Wire(rules=rules).send(data))[0], expected, (host, fields))
+
     def test_allowed_hosts(self) -> None:
         """Without TLS, requests for other hosts are refused (CVE-2018-5702)."""
         rules = AccessRules(hosts=frozenset(("x",)))

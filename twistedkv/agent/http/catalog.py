@@ -6,7 +6,7 @@ from functools import lru_cache, partial
 from io import BytesIO
 from ipaddress import ip_address
 from typing import Any, Final
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import parse_qs
 
 import orjson
 from twisted.internet.interfaces import IReactorTime
@@ -21,6 +21,7 @@ from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import State, Status, time_text
 from twistedkv.gocompat.durations import parse_duration_s
+from twistedkv.protocols.http import may_be_rebound
 
 MAX_ENCODED_LISTS: Final = 16
 
@@ -97,24 +98,12 @@ class _GuardedRequest(Request):
 
 
 def _may_be_rebound(request: Request) -> bool:
-    """Whether a browser has reached loopback by a name that a foreign page may have pointed there (DNS rebinding).
-
-    Other clients may use any name, such as an alias in ``/etc/hosts``.
-    """
-    is_browser = (request.getHeader(b"User-Agent") or b"").startswith(b"Mozilla/")
-    has_language = request.getHeader(b"Accept-Language") not in (None, b"*")  # A script may replace User-Agent.
-    if not (is_browser or has_language):
-        return False
+    """Whether a browser has reached loopback by a name that a foreign page may have pointed there."""
     local: Any = request.getHost()
-    if not ip_address(local.host).is_loopback:
-        return False
-    try:
-        host = urlsplit(f"//{request.getHeader('Host') or ''}").hostname or ""
-        if host != "localhost" and not host.endswith(".localhost"):
-            ip_address(host)
-    except ValueError:
-        return True
-    return False
+    fields = (
+        (request.getHeader(name) or b"").decode("latin-1") for name in (b"Host", b"User-Agent", b"Accept-Language")
+    )
+    return may_be_rebound(*fields) and ip_address(local.host).is_loopback
 
 
 @dataclass(frozen=True, slots=True)

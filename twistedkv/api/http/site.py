@@ -42,6 +42,7 @@ from twistedkv.protocols.http import (
     bodiless,
     error_text,
     field_of,
+    may_be_rebound,
 )
 from twistedkv.protocols.rpc import CallPeer
 
@@ -76,18 +77,26 @@ class AccessRules:
     Args:
         origins: web pages from these origins may use etcd's APIs (``--cors``).
         hosts: host names that clients without TLS may use for this server (``--host-whitelist``). Empty allows all.
+        is_plain_local: whether only this machine can connect without TLS. Then a browser needs a name in ``hosts``.
     """
 
     origins: frozenset[str] = frozenset()
     hosts: frozenset[str] = frozenset(("*",))
+    is_plain_local: bool = False
 
-    def refusal_of(self, host: str) -> CompleteResponse | None:
-        """The error response if ``host`` is not allowed, otherwise None. This protects against DNS rebinding."""
-        if not self.hosts or "*" in self.hosts:
+    def refusal_of(self, head: RequestHead) -> CompleteResponse | None:
+        """The error response if the host is not allowed, otherwise None. This protects against DNS rebinding."""
+        if (not self.hosts or "*" in self.hosts) and not self._may_be_rebound(head):
             return None
-        match = _HOST.fullmatch(host)
-        name = host if match is None else match[1] or match[2] or ""
+        match = _HOST.fullmatch(head.host)
+        name = head.host if match is None else match[1] or match[2] or ""
         return None if name in self.hosts else error_text(421, _UNKNOWN_HOST.format(go_quote(name.encode("latin-1"))))
+
+    def _may_be_rebound(self, head: RequestHead) -> bool:
+        # A browser sends Sec-Fetch-Site to a name only over TLS, which a proxy has then ended.
+        if not self.is_plain_local or field_of(head.fields, "sec-fetch-site"):
+            return False
+        return may_be_rebound(head.host, field_of(head.fields, "user-agent"), field_of(head.fields, "accept-language"))
 
     def cors(self, head: RequestHead) -> HeaderFields:
         """The CORS header fields of the response; NO_FIELDS unless the request's origin is allowed."""
@@ -135,7 +144,7 @@ class HTTPSite:
         """Find the route of a request; ``secure`` if the connection uses TLS."""
         method, cors = head.method, NO_FIELDS
         path, _, query = head.target.partition("?")
-        if self.rules is not None and not secure and (refusal := self.rules.refusal_of(head.host)):
+        if self.rules is not None and not secure and (refusal := self.rules.refusal_of(head)):
             return bodiless(FixedHandler(refusal), NO_FIELDS)
         if self.rest is not None and is_api_path(path):
             return self.rest.find(head, path, query)

@@ -18,7 +18,7 @@ from twistedkv.api.rest.site import NoHandlers, RestHandlers, RestSite
 from twistedkv.api.standby import refused_methods
 from twistedkv.api.v2.site import V2Site
 from twistedkv.api.workloads import WorkloadSite
-from twistedkv.config.addresses import to_open
+from twistedkv.config.addresses import is_local, to_open
 from twistedkv.config.options import Config
 from twistedkv.config.urls import MemberURL
 from twistedkv.errors import Code, KVError
@@ -133,12 +133,14 @@ class ClientPorts(Collector):
             twisted.internet.error.CannotListenError: an address is in use.
         """
         config, none = self._config, MethodTable(())
+        urls = config.listen_client_urls + config.listen_client_http_urls
+        is_plain_local = all(url.secure or is_local(url) for url in urls)
         site = HTTPSite(
             endpoints,
             self._wall_s,
             gateway=self._gateway(methods, observer) if config.enable_grpc_gateway else None,
             v2=v2,
-            rules=AccessRules(frozenset(config.cors), frozenset(config.host_whitelist)),
+            rules=AccessRules(frozenset(config.cors), frozenset(config.host_whitelist), is_plain_local),
             console=console,
             rest=RestSite(AllowedOrigins(config.cors), rest) if config.enable_http_api else None,
         )
