@@ -8,6 +8,7 @@ from importlib.resources import files
 from importlib.resources.abc import Traversable
 from typing import Final, NamedTuple
 
+from twistedkv.keyspace.redaction import as_javascript
 from twistedkv.protocols.http import HeaderFields
 
 INDEX: Final = "index.html"
@@ -81,3 +82,4 @@ def security_fields() -> tuple[tuple[bytes, bytes], ...]:
 
 # The files are read with this module, because an upgrade may replace them while the process runs.
 _OWN_FILES: Final = read_files(files("twistedkv.console") / "static")
+_OWN_FILES["shared/secretsteps.js"] = _prepare(as_javascript().encode(), _TYPES["js"])

@@ -1,17 +1,20 @@
 """Guesses whether a value is a secret, so that it can be kept off the screen. This is no access control.
 
-The console's page has the same rules in ``static/shared/secrets.js``. ``tests/support/security/secrecy.py`` has the
-cases that both must pass.
+The rule is a list of steps for names, and one for values. The console's page gets both from :func:`as_javascript`, so
+the patterns must mean the same in JavaScript: no possessive quantifiers, inline flags or whitespace class.
 """
 
+import json
 import re
 import unicodedata
-from typing import Final
+from typing import Final, Literal, NamedTuple
 
 # The words that make a key a secret, however they are joined to it: "apikey", "tls/key", "ssh_keys".
 _KINDS: Final = (
     "api|access|account|private|secret|signing|encryption|master|license|auth|hmac|jwt|ssh|tls|ssl|aws|stripe"
 )
+# These are often run together with a short word for a secret: "dbpass", "rootpw", "bottoken".
+_OWNERS: Final = "db|pg|sql|mysql|redis|smtp|mail|ftp|root|admin|user|bind|key|store|refresh|session|bot|github"
 # No list has all vendors, so any other "x_key" is a secret too, unless it is a term of data models or an example.
 _TERMS: Final = (
     "sort|primary|foreign|partition|shard|sharding|range|row|index|unique|composite|lookup|cache|routing|group|"
@@ -24,6 +27,11 @@ _PROPERTIES: Final = (
     "length|len|size|count|limit|ttl|lifetime|timeout|interval|expiry|expiration|expires[-_. ]in|(min|max)[-_. ]age|"
     "days|hours|minutes|seconds|attempts|retries|rounds|iterations|cost|algorithm|complexity|"
     "chars|characters|digits?|symbols?|uppercase|lowercase|enabled|disabled|required"
+)
+# Long words such as "secret" also count inside another word, as in "clientsecretid", except in these.
+_ORDINARY: Final = (
+    "secret(ar(y|ie|[ií][ao]|ia[lt]|iado)|aire|ion|ive|ively|iveness|ly|ory|ed|ing)|credential(ed|l?ing)|"
+    f"key(board|note|stroke|words)|passwordless(?=([-_. /]({_PROPERTIES}))?$)"
 )
 # Password, secret and token in other languages. Accents and spaces are optional.
 _FOREIGN: Final = (
@@ -51,73 +59,103 @@ def _any_of(words: str, step: int = 1) -> str:
     return "".join(forms.get(character, character) for character in words[::step])
 
 
-_WORD_START: Final = re.compile(r"(?<=[a-z\u0430-\u044f])(?=[A-Z\u0410-\u042f])")
-_SECRET_NAME: Final = re.compile(
-    rf"passw(or)?d|passphrase|secret|credential|(api|access|private|signing|encryption)[-_. ]?key|\.key$"
-    rf"|(^|[^a-z])(pass|pwd|dsn|tokens?|connection[-_. ]?strings?|({_KINDS})[-_. /]?keys?)([^a-z]|$)"
-)
-_NAMED_KEY: Final = re.compile(rf"[a-z0-9][-_. ]key([-_. ]({_STAGES}))?(/|$)")
-# Only a word in the singular may be a folder: "passwords/" holds secrets, and "password/" may hold settings.
-_SETTING: Final = re.compile(
-    rf"((passw(or)?d|passphrase|secret|credential|token|key)s?[-_. ]|(password|token)/)"
-    rf"([a-z]+[-_. /]){{0,3}}({_PROPERTIES})([-_. ]m?s)?$|(min|max)[-_. ]tokens$"
-)
-_FOREIGN_NAME: Final = re.compile(
-    rf"(?:{_any_of(_FOREIGN)}|(?<!{_LETTER})(?:{_any_of(_FOREIGN_WORDS)})s?(?!{_LETTER}))"
-    rf"(?![-_. ]([a-z]+[-_. /]){{0,3}}({_PROPERTIES})$)"
-)
-_HARMLESS_KEY: Final = re.compile(rf"((^|[^a-z])({_TERMS})|(^|/)({_EXAMPLES}))[-_. ]key")
+class _Step(NamedTuple):
+    """Changes the text for the following steps, or finds a secret in it."""
 
-_IS_SET: Final = r"""(?=\\?["']?[ \t]*[=:][ \t]*\\?["']?(?!(true|false|null)\b)[^\s"'\\,;&{\[])"""
-_ASSIGNED: Final = re.compile(_IS_SET, re.ASCII)
-# For reversed values. Trying the words only at each colon and equals sign is much faster than searching for them.
-_FOREIGN_FIELD: Final = re.compile(
-    rf"""[=:][ \t]*+["']?+\\?+(?![ -@])(?:{_any_of(_FOREIGN, -1)}|(?:{_any_of(_FOREIGN_WORDS, -1)})(?!{_LETTER}))"""
+    action: Literal["find", "replace", "lower", "reverse"]
+    pattern: re.Pattern[str] = re.compile("")
+    replacement: str = ""
+
+
+def _find(pattern: str) -> _Step:
+    return _Step("find", re.compile(pattern, re.ASCII))
+
+
+def _replace(pattern: str, replacement: str) -> _Step:
+    return _Step("replace", re.compile(pattern, re.ASCII), replacement)
+
+
+# Typographic punctuation becomes ASCII, and separate accents go.
+_SPELLING: Final = (*map(_replace, "\uff1a\uff1d\u3000\xa0\u202f”İ", ':=   "I'), _replace("[\u0300-\u036f]", ""))
+_SECRET_WORD: Final = _find(
+    rf"passw(or)?d|pass(phrase|code)|secret|credential|(api|access|private|signing|encryption)[-_. ]?key|\.key$"
+    rf"|(^|[^a-z])(({_KINDS}|{_OWNERS})?(pass|ps?wd?s?|tokens?)|dsns?|connection[-_. ]?strings?"
+    rf"|({_KINDS})[-_. /]?keys?)([^a-z]|$)"
 )
+_NAME_STEPS: Final = (
+    *_SPELLING,
+    _replace(" ", "_"),  # From here on, a space is the start of a word in camelCase.
+    _replace(r"(?<=[a-z\u0430-\u044f])(?=[A-Z\u0410-\u042f])|(?<=[A-Z0-9])(?=Pass|Ps?w|Token|Dsn|Key)", " "),
+    _Step("lower"),
+    _replace(rf"({_ORDINARY})s?(?![a-z])", "x"),
+    # Only a word in the singular may be a folder: "passwords/" holds secrets, and "password/" may hold settings.
+    _replace(
+        rf"((passw(or)?d|passphrase|pw|secret|credential|token|key)s?[-_. ]|(password|token)/)"
+        rf"([a-z]+[-_. /]){{0,3}}({_PROPERTIES})([-_. ]m?s)?$|(min|max)[-_. ]tokens$",
+        "/",
+    ),
+    _SECRET_WORD,
+    _find(
+        rf"(?:{_any_of(_FOREIGN)}|(?<!{_LETTER})(?:{_any_of(_FOREIGN_WORDS)})s?(?!{_LETTER}))"
+        rf"(?![-_. ]([a-z]+[-_. /]){{0,3}}({_PROPERTIES})$)"
+    ),
+    _replace(rf"((^|[^a-z])({_TERMS})|(^|/)({_EXAMPLES}))[-_. ]key", "/"),
+    _find(rf"[a-z0-9][-_. ]key\d*([-_. ]({_STAGES}))?(/|$)"),
+    _replace(" ", ""),  # A capital letter may also be inside a word, as in "seCret".
+    _SECRET_WORD,
+)
+
+_VALUE: Final = r"""[ \t]*\\?["']?(?!(true|false|null)\b)[^ \t-\r"'\\,;&{\[]"""
+_IS_SET: Final = rf"""(?=\\?["']?[ \t]*[=:]{_VALUE})"""
 _AFTER_KIND: Final = "|".join(f"(?<={kind}key)|(?<={kind}[-_.]key)" for kind in _KINDS.split("|"))
-# For values in lower case. Each begins with plain text, which makes the search ten times as fast.
-_SECRET_VALUES: Final = tuple(
-    re.compile(pattern, re.ASCII)
-    for pattern in (
-        # A URL with a password. A password may contain a slash, but then it must not look like a port.
-        r"""://[^\s/:"\[]*:([^\s/@"]+|(?!\d+[/,])[^\s:@"]+)@(?!sha256:)""",
-        r"@(tcp|unix)\(",  # MySQL's driver for Go
-        r"jdbc:oracle:\w+:\w+/",
-        r"private key( block)?-----",
-        # This matches connection strings, and fields of files.
-        rf"pass(word|wd|phrase|(?<![a-z]pass)(?<!proxy_pass)){_IS_SET}",
-        rf"pwd{_IS_SET}",
-        rf"dsn{_IS_SET}",
-        rf"secret{_IS_SET}",
-        rf"token{_IS_SET}",
-        rf"key(-data{_IS_SET}|{_IS_SET}({_AFTER_KIND}))",
-        r"k_(live|test)_(?<=[sr]k_...._)\w{8}",  # Stripe
-        r"gh[pousr]_[a-z0-9]{36}",  # GitHub
-        r"bearer [\w.~+/-]{20}",
-    )
+# Each pattern begins with plain text, which makes the search ten times as fast.
+_VALUE_STEPS: Final = (
+    *_SPELLING,
+    _Step("lower"),
+    # A URL with a password. A password may contain a slash, but then it must not look like a port.
+    _find(r"""://[^ \t-\r/:"\[]*:([^ \t-\r/@"]+|(?!\d+[/,])[^ \t-\r:@"]+)@(?!sha256:)"""),
+    _find(r"@(tcp|unix)\("),  # MySQL's driver for Go
+    _find(r"jdbc:oracle:\w+:\w+/"),
+    _find(r"private key( block)?-----"),
+    # This matches connection strings, and fields of files.
+    _find(rf"pass(word|wd|phrase|(?<![a-z]pass)(?<!proxy_pass)){_IS_SET}"),
+    _find(rf"pw(d|(?!==)){_IS_SET}"),  # Base64 may end with "pw==".
+    _find(rf"dsn{_IS_SET}"),
+    _find(rf"secret{_IS_SET}"),
+    _find(rf"token{_IS_SET}"),
+    _find(rf"key(-data{_IS_SET}|{_IS_SET}({_AFTER_KIND}))"),
+    _find(r"k_(live|test)_(?<=[sr]k_...._)\w{8}"),  # Stripe
+    _find(r"gh[pousr]_[a-z0-9]{36}"),  # GitHub
+    _find(r"bearer [\w.~+/-]{20}"),
+    # Trying the foreign words backwards from each assignment is much faster than searching for them.
+    _replace(rf"[=:](?!{_VALUE})", "\n"),
+    _Step("reverse"),
+    _find(
+        rf"""[=:][ \t]*["']?\\?(?![\t -@])(?:{_any_of(_FOREIGN, -1)}|(?:{_any_of(_FOREIGN_WORDS, -1)})(?!{_LETTER}))"""
+    ),
 )
 
 
 def looks_secret(key: bytes, value: bytes) -> bool:
     """Whether the name of a key or its value suggests a secret. The time is linear in their lengths."""
-    if _name_looks_secret(_text(key)):
-        return True
-    lowered = _text(value).lower()
-    if any(_ASSIGNED.match(lowered, len(lowered) - at.start() - 1) for at in _FOREIGN_FIELD.finditer(lowered[::-1])):
-        return True
-    return any(pattern.search(lowered) for pattern in _SECRET_VALUES)
+    return _finds_secret(_NAME_STEPS, key) or _finds_secret(_VALUE_STEPS, value)
 
 
-def _text(data: bytes) -> str:
-    """Decode UTF-8, or ASCII with JSON's escapes. Separate accents go, and typographic punctuation becomes ASCII."""
-    text = data.decode("raw_unicode_escape" if data.isascii() else "utf-8", "replace")
-    for special, plain in zip("\uff1a\uff1d\u3000\xa0\u202f”İ", ':=   "I', strict=True):
-        text = text.replace(special, plain)
-    return text if text.isascii() else re.sub("[\u0300-\u036f]", "", text)
+def as_javascript() -> str:
+    """The steps as a module for the console's ``static/shared/secrets.js``."""
+    return "".join(
+        f"export const {name} = {json.dumps(steps, default=lambda pattern: pattern.pattern)};\n"
+        for name, steps in (("NAME_STEPS", _NAME_STEPS), ("VALUE_STEPS", _VALUE_STEPS))
+    )
 
 
-def _name_looks_secret(name: str) -> bool:
-    words, is_setting = _SETTING.subn("/", _WORD_START.sub("_", name).lower())
-    if _SECRET_NAME.search(words) or (not is_setting and _SECRET_NAME.search(name.lower())):
-        return True
-    return bool(_FOREIGN_NAME.search(words) or _NAMED_KEY.search(_HARMLESS_KEY.sub("/", words)))
+def _finds_secret(steps: tuple[_Step, ...], data: bytes) -> bool:
+    text = data.decode("raw_unicode_escape" if data.isascii() else "utf-8", "replace")  # ASCII may have JSON's escapes.
+    for action, pattern, replacement in steps:
+        if action == "replace":
+            text = pattern.sub(replacement, text)
+        elif action != "find":
+            text = text.lower() if action == "lower" else text[::-1]
+        elif pattern.search(text):
+            return True
+    return False

@@ -1,4 +1,4 @@
-"""What counts as a secret. The rules in Python and those in the console's page must both pass these cases."""
+"""What counts as a secret. The rule must pass these cases in Python and in the console's page."""
 
 from typing import Final
 
@@ -43,6 +43,11 @@ SECRET_NAMES: Final = (
     *("secret_key_age", "password_max", "password_policy/admin_password", "token_limit_secret"),
     *("DB_PASSWORD_MS", "API_KEY_POLICY"),
     *(f"db/{word}" for word in _SPELLINGS),
+    *("db/pw", "DB_PW", "dbPw", "DBPw", "db/pw2", "db2pw", "db/pws", "pw/alice", "db/pwds", "db/pswd", "door/passcode"),
+    *("DBPass", "APIToken", "CSRFTokens", "GPGKey", "s3Key", "mailgun_key2", "AMapKey", "seCret", "db toKen"),
+    *("dbpassword", "PGPASSWORD", "clientsecret", "secretkey", "secretaccesskey", "secret2", "dbpass", "rootpw"),
+    *("authtoken", "awscredentials", "secretary/password", "secretary_key", "secretarypass", "cle_secrete"),
+    *("passwordless/code", "encryption_keyword"),
     *("db密码", "senhaAdmin", "senhas/alice", "ТокенБота"),
 )
 PLAIN_NAMES: Final = (
@@ -52,6 +57,9 @@ PLAIN_NAMES: Final = (
     *("password_policy/max_age", "access_token_expiry_seconds", "secret_rotation_days", "api_key_length", "max_tokens"),
     *("password_reset_token_lifetime", "password_require_digits", "password_login_enabled", "token_ttl_ms"),
     *("enclave", "haslock", "hasLoaded", "cacheslot", "sanding", "Eisenhauer", "parolee", "cmdpath", "секретарь"),
+    *("secretary/name", "SECRETARY_NAME", "officeSecretaries", "secretary2", "secretariat/phone", "secretaría"),
+    *("secretion", "auth/passwordless", "credentialing/status", "api_keywords", "quick_access_keyboard"),
+    *("pwa/theme", "upward", "fan/pwm", "web-x7kpw", "pw_min_length", "DBPassport", "compass", "APITokenTTL"),
     *("سرعة", "城市", "passwort_min_length", "senha_ttl"),
 )
 
@@ -72,6 +80,7 @@ SECRET_VALUES: Final = (
     '{"db": {"password": "hunter2"}}',
     '"{\\"api_key\\": \\"hunter2\\"}"',
     "smtp:\n  pass: hunter2\n",
+    '{"dbPw": "hunter2"}',
     "client-key-data: AAAA",
     "sk_live_" + "a" * 24,
     "ghp_" + "a" * 36,
@@ -93,6 +102,7 @@ PLAIN_VALUES: Final = (
     '{"password": "", "token": null, "use_secret": true, "password_length": 12}',
     "sort_key: name\nkey: value\nbypass: yes\nproxy_pass: a",
     "password_min_length=12\ntoken_ttl: 1h",
+    "AAAApw==",
     "Please change your password.",
     '{"密码": "", "пароль": null, "enclave": "a", "senha_ttl": 1}',
     "请输入密码\uff1a\u3000\n",
