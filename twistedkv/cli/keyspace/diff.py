@@ -20,6 +20,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.keyspace.comparing import KeyDifference, differences
 from twistedkv.keyspace.linediff import DiffLimits, DiffLine, DiffMark, line_diff
+from twistedkv.keyspace.redaction import looks_secret
 from twistedkv.text.printable import printable
 
 _FAILED = 2  # Like diff(1), the command exits with this status if the comparison fails.
@@ -30,6 +31,9 @@ _DIFF_LIMITS = DiffLimits(
 )
 _SIGNS = {DiffMark.SAME: "  ", DiffMark.REMOVED: "- ", DiffMark.ADDED: "+ ", DiffMark.NOTE: ""}
 _COLOURS = {DiffMark.REMOVED: "red", DiffMark.ADDED: "green"}
+HIDDEN = "(the value looks like a secret; --show-secrets shows it)"
+
+show_secrets_option = click.option("--show-secrets", is_flag=True, help="Show values that look like secrets.")
 
 
 @click.command(cls=Command)
@@ -53,11 +57,13 @@ _COLOURS = {DiffMark.REMOVED: "red", DiffMark.ADDED: "green"}
 )
 @click.option("--with", "other", metavar="PROFILE|URL", help="Cluster of the right side.")
 @click.option("--names-only", is_flag=True, help="Print only the keys.")
-def diff(left: str, right: str | None, left_point: str, right_point: str, other: str | None, names_only: bool) -> int:
+@show_secrets_option
+def diff(left: str, right: str | None, left_point: str, right_point: str, other: str | None, **shown: bool) -> int:
     """Compare prefixes, times, revisions or clusters.
 
     "-" marks keys that exist only on the left side, "+" those only on the right side, and "~" keys with different
     values. The exit status is 0 without differences, 1 with differences, and 2 if the comparison failed.
+    Values that look like secrets are compared, but not shown. In JSON, they are null.
 
     \b
     Examples:
@@ -77,7 +83,7 @@ def diff(left: str, right: str | None, left_point: str, right_point: str, other:
             first = RangeScan(channel, key_bytes(left), await resolve_point(channel, parse_point(left_point)))
             prefix = key_bytes(left if right is None else right)
             last = RangeScan(far, prefix, await resolve_point(far, parse_point(right_point)))
-            with progress("Comparing", "keys", sys.stdout) as report, _printer(first.prefix, names_only) as add:
+            with progress("Comparing", "keys", sys.stdout) as report, _printer(first.prefix, **shown) as add:
                 async for difference in differences(first, last, report):
                     add(difference)
                     count += 1
@@ -107,37 +113,50 @@ def _settings_of(other: str, settings: GlobalSettings) -> GlobalSettings:
 
 
 @contextmanager
-def _printer(prefix: bytes, names_only: bool) -> Iterator[Callable[[KeyDifference], None]]:
+def _printer(prefix: bytes, names_only: bool, show_secrets: bool) -> Iterator[Callable[[KeyDifference], None]]:
     """Provide a function that prints a difference.
 
     Keys are shown without ``prefix``. In text output, a key that equals the prefix is shown in full instead of empty.
     """
+
+    def hides(diff: KeyDifference) -> bool:
+        return not show_secrets and any(has_secret(pair.key, pair.value) for pair in (diff.left, diff.right) if pair)
+
     if current_settings().write_out == "json":
         with json_array() as add:
-            yield lambda diff: add(_difference_value(diff))
+            yield lambda diff: add(_difference_value(diff, hides(diff)))
     else:
-        yield lambda diff: write_lines(difference_lines(replace(diff, key=diff.key or prefix), names_only))
+        yield lambda diff: write_lines(
+            difference_lines(replace(diff, key=diff.key or prefix), names_only, not names_only and hides(diff))
+        )
 
 
-def _difference_value(diff: KeyDifference) -> dict[str, object]:
+def has_secret(key: bytes, *values: bytes) -> bool:
+    """Whether one of the values of a key looks like a secret. ``key`` includes its prefix."""
+    return any(looks_secret(as_utf_8(key), as_utf_8(value)) for value in values)
+
+
+def _difference_value(diff: KeyDifference, is_hidden: bool) -> dict[str, object]:
     sides = {"left": diff.left, "right": diff.right}
     return {
         "key": printable(diff.key),
-        **{name: printable(pair.value) for name, pair in sides.items() if pair is not None},
+        **{name: None if is_hidden else printable(pair.value) for name, pair in sides.items() if pair is not None},
     }
 
 
-def difference_lines(diff: KeyDifference, names_only: bool = False) -> Iterator[str]:
+def difference_lines(diff: KeyDifference, names_only: bool, is_hidden: bool) -> Iterator[str]:
     """How ``diff`` prints a difference."""
-    name = readable(diff.key)
+    name, has_values = readable(diff.key), not (names_only or is_hidden)
     if diff.left is not None and diff.right is not None:
         yield styled(f"~ {name}", fg="yellow")
-        if not names_only:
+        if has_values:
             yield from (f"    {line}" for line in value_changes(diff.left.value, diff.right.value))
-        return
-    sign, colour, pair = ("-", "red", diff.left) if diff.right is None else ("+", "green", diff.right)
-    value = "" if names_only or pair is None else f"  {shortened(pair.value)}"
-    yield styled(f"{sign} {name}", fg=colour) + styled(value, dim=True)
+    else:
+        sign, colour, pair = ("-", "red", diff.left) if diff.right is None else ("+", "green", diff.right)
+        value = f"  {shortened(pair.value)}" if has_values and pair is not None else ""
+        yield styled(f"{sign} {name}", fg=colour) + styled(value, dim=True)
+    if is_hidden:
+        yield styled(f"    {HIDDEN}", dim=True)
 
 
 def shortened(value: bytes, width: int = VALUE_WIDTH) -> str:

@@ -12,7 +12,7 @@ from twistedkv.admin.auditsearch import MAX_REVISIONS, known_authors
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.encoding import key_bytes, readable
-from twistedkv.cli.keyspace.diff import VALUE_WIDTH, shortened, value_changes
+from twistedkv.cli.keyspace.diff import HIDDEN, VALUE_WIDTH, has_secret, shortened, show_secrets_option, value_changes
 from twistedkv.cli.output import json_array, write_lines
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import progress, show_table, styled
@@ -36,12 +36,14 @@ _NO_HISTORY: Final = (
 @click.argument("key", shell_complete=complete_key)
 @click.option("--diff", "with_changes", is_flag=True, help="Show how each revision changed the value.")
 @click.option("--full", is_flag=True, help="Print whole values.")
-def history(key: str, with_changes: bool, full: bool) -> None:
+@show_secrets_option
+def history(key: str, with_changes: bool, full: bool, show_secrets: bool) -> None:
     """Show the revisions of a key, newest first.
 
     Shows the time of each revision, if the server has recorded it, and the beginning of the value. In a terminal and in
     JSON, it also shows the author if a member's audit log has recorded one. Compacted revisions are not available. With
-    "-w json", values are complete, and the oldest revision comes first.
+    "-w json", values are complete, and the oldest revision comes first. Values that look like secrets are not shown;
+    in JSON, they are null.
 
     \b
     Examples:
@@ -51,15 +53,15 @@ def history(key: str, with_changes: bool, full: bool) -> None:
     name = key_bytes(key)
     if current_settings().write_out == "json":
         with json_array() as add:
-            _read(name, lambda revision, author: add(_revision_value(revision, author)), sys.stdout)
+            _read(name, lambda revision, author: add(_revision_value(revision, author, show_secrets)), sys.stdout)
     elif with_changes and current_settings().write_out == "simple":
         found: list[list[str]] = []
-        _read(name, lambda revision, author: found.append(list(_revision_lines(revision, author))))
+        _read(name, lambda revision, author: found.append(list(_revision_lines(revision, author, show_secrets))))
         write_lines(line for lines in reversed(found) for line in lines)
     else:
         rows: list[Sequence[str]] = []
         width = None if full else _value_width()
-        _read(name, lambda revision, author: rows.append(_revision_row(revision, author, width)))
+        _read(name, lambda revision, author: rows.append(_revision_row(revision, author, width, show_secrets)))
         rows.reverse()
         _show_rows(rows)
 
@@ -94,7 +96,7 @@ def _read(key: bytes, use: Callable[[KeyRevision, str], None], output: IO[Any] |
     run_connected(read)
 
 
-def _revision_value(entry: KeyRevision, author: str) -> dict[str, object]:
+def _revision_value(entry: KeyRevision, author: str, show_secrets: bool) -> dict[str, object]:
     pair = entry.event.kv
     value: dict[str, object] = {"revision": pair.mod_revision}
     if entry.time:
@@ -103,21 +105,26 @@ def _revision_value(entry: KeyRevision, author: str) -> dict[str, object]:
         value["author"] = author
     if entry.change == "deleted":
         return value | {"deleted": True}
-    return value | {"version": pair.version, "lease": pair.lease, "value": printable(pair.value)}
+    text = printable(pair.value) if show_secrets or not has_secret(pair.key, pair.value) else None
+    return value | {"version": pair.version, "lease": pair.lease, "value": text}
 
 
-def _revision_lines(entry: KeyRevision, author: str) -> Iterator[str]:
+def _revision_lines(entry: KeyRevision, author: str, show_secrets: bool) -> Iterator[str]:
     """A title, and how the value was changed."""
     deleted = " (deleted)" if entry.change == "deleted" else ""
     title = f"revision {entry.event.kv.mod_revision}{deleted}"
     yield styled(f"{title}  {_time_cell(entry)}  {author}".rstrip(), fg="yellow")
-    yield from (f"    {line}" for line in value_changes(entry.value_before, entry.event.kv.value))
+    old, new = entry.value_before, entry.event.kv.value
+    is_hidden = not show_secrets and old != new and has_secret(entry.event.kv.key, old, new)
+    yield from (f"    {line}" for line in ([styled(HIDDEN, dim=True)] if is_hidden else value_changes(old, new)))
 
 
-def _revision_row(entry: KeyRevision, author: str, width: int | None) -> Sequence[str]:
+def _revision_row(entry: KeyRevision, author: str, width: int | None, show_secrets: bool) -> Sequence[str]:
     """The cells of a table. ``width`` is that of the value; None prints all of it."""
     pair = entry.event.kv
     value = readable(pair.value) if width is None else shortened(pair.value, width)
+    if not show_secrets and entry.change != "deleted" and has_secret(pair.key, pair.value):
+        value = HIDDEN
     return str(pair.mod_revision), _time_cell(entry), entry.change, str(pair.version or ""), author, value
 
 

@@ -4,12 +4,11 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from twistedkv.cli.encoding import as_utf_8, readable
-from twistedkv.cli.keyspace.diff import difference_lines
+from twistedkv.cli.encoding import readable
+from twistedkv.cli.keyspace.diff import difference_lines, has_secret
 from twistedkv.cli.terminal import styled
 from twistedkv.keyspace.comparing import KeyDifference
 from twistedkv.keyspace.plans.plan import OmittedKeys, Plan, PlannedChange
-from twistedkv.keyspace.redaction import looks_secret
 from twistedkv.text.plurals import counted
 
 _INDENT: Final = "    "
@@ -18,11 +17,9 @@ _INDENT: Final = "    "
 def change_lines(change: PlannedChange, *, hides_secrets: bool) -> Iterator[str]:
     """A change as ``diff`` prints it, and what happens to the key's lease."""
     sides = [side for side in (change.before, change.after) if side is not None]
-    is_hidden = hides_secrets and any(looks_secret(as_utf_8(change.key), as_utf_8(side.value)) for side in sides)
+    is_hidden = hides_secrets and has_secret(change.key, *(side.value for side in sides))
     is_same = len(sides) == 2 and sides[0].value == sides[1].value  # Only the key's lease changes.
-    yield from difference_lines(KeyDifference(change.key, change.before, change.after), is_hidden or is_same)
-    if is_hidden:
-        yield styled(f"{_INDENT}(the value looks like a secret; --show-secrets shows it)", dim=True)
+    yield from difference_lines(KeyDifference(change.key, change.before, change.after), is_same, is_hidden)
     note = _lease_note(change)
     if note:
         yield styled(f"{_INDENT}({note})", fg="cyan")

@@ -13,6 +13,7 @@ from twistedkv.cli.command import Command
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.keyspace.diff import show_secrets_option
 from twistedkv.cli.keyspace.review import (
     PlanReview,
     ReviewFlags,
@@ -74,6 +75,7 @@ _BACKUPS: Final = "to read older values from the backups, add --from-backup with
 )
 @live_leases_option
 @show_all_option
+@show_secrets_option
 @series_option
 @key_options
 @member_options(*KEY_OPTIONS, only_with="from-backup")
@@ -91,6 +93,7 @@ async def revert(
     with_leases: bool | None,
     live_leases: bool,
     show_all: bool,
+    show_secrets: bool,
     series: str,
     **keys: str,
 ) -> ExitStatus:
@@ -106,7 +109,7 @@ async def revert(
     With --until, only the changes between --to and --until are undone. Keys that were changed again later are skipped,
     and the exit status is then 1.
 
-    The preview does not hide secrets. When written to a pipe or a file, it lists all changes.
+    When written to a pipe or a file, the preview lists all changes.
 
     With --from-backup, the earlier values come from backups, so they may have been compacted. The backups are only
     read. That needs space for two copies of the database in TMPDIR, and the key if they are encrypted. Backups of
@@ -132,7 +135,7 @@ async def revert(
         with_leases=with_leases,
         live_leases=live_leases,
         show_all=show_all or not sys.stdout.isatty(),  # A pager or a script gets the whole list.
-        show_secrets=True,
+        show_secrets=show_secrets,
     )
     name, point = key_bytes(key), parse_point(to)
     if from_backup:

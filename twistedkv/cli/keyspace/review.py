@@ -48,7 +48,6 @@ _SKIPPED: Final = {
 dry_run_option = click.option("--dry-run", is_flag=True, help="Only show what would change.")
 live_leases_option = click.option("--live-leases", is_flag=True, help="Also change keys that have a live lease.")
 show_all_option = click.option("--show-all", is_flag=True, help="Show all changes, not only the first 100.")
-show_secrets_option = click.option("--show-secrets", is_flag=True, help="Show values that look like secrets.")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -16,6 +16,7 @@ from twistedkv.cli.command import Command
 from twistedkv.cli.encoding import key_bytes, readable, typed_text
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.files import STREAM, open_output, seekable_input
+from twistedkv.cli.keyspace.diff import show_secrets_option
 from twistedkv.cli.keyspace.preview import omitted_names
 from twistedkv.cli.keyspace.review import (
     PlanReview,
@@ -24,7 +25,6 @@ from twistedkv.cli.keyspace.review import (
     dry_run_option,
     live_leases_option,
     show_all_option,
-    show_secrets_option,
 )
 from twistedkv.cli.keyspace.revisions import parse_past_time, resolve_point
 from twistedkv.cli.keyspace.scan import RangeScan

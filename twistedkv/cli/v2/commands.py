@@ -13,6 +13,7 @@ from twistedkv.admin.servers import get_cluster_status
 from twistedkv.cli.command import Group
 from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.keyspace.diff import show_secrets_option
 from twistedkv.cli.keyspace.review import (
     AGAIN,
     PlanReview,
@@ -20,7 +21,6 @@ from twistedkv.cli.keyspace.review import (
     ReviewMessages,
     live_leases_option,
     show_all_option,
-    show_secrets_option,
 )
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import prompting
