@@ -6,6 +6,7 @@ import re
 from playwright.sync_api import Route, expect
 
 from tests.console.browser import BrowserCase, line_count
+from tests.support.security.encryption import OLD, write_keys
 from tests.support.servers.cases.console import PASSWORD
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.processes import TwistedkvProcess
@@ -117,6 +118,14 @@ class ClusterTests(BrowserCase):
         self.press("Disarm")
         self.confirm("Disarm")
         expect(self.page.locator(".summary")).to_contain_text("The cluster is healthy")
+
+    def test_snapshot_of_encrypted_store(self) -> None:
+        """The dialog names the command that can encrypt a snapshot."""
+        self.start_server(write_keys(self.directory / "keys", OLD))
+        self.open_console(view="cluster")
+        self.press("Save a snapshot")
+        self.confirm("Save")
+        expect(self.page.get_by_role("dialog").get_by_role("alert")).to_contain_text("--encryption-key-file")
 
     def test_backup(self) -> None:
         """A button has the member restore its newest backup."""

@@ -13,7 +13,7 @@ from twisted.internet.task import deferLater
 
 from twistedkv.admin.servers import get_status, newest_of
 from twistedkv.client import methods
-from twistedkv.client.kv.snapshots import checked_chunks
+from twistedkv.client.kv.snapshots import check_unencrypted, checked_chunks
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.fanout import ask_all
 from twistedkv.errors import Code, KVError, RPCError
@@ -49,7 +49,7 @@ class SnapshotDownload:
         """Wait until the server sends the snapshot.
 
         Raises:
-            KVError: no server responds, or the server refuses.
+            KVError: no server responds, the server refuses, or it encrypts its data.
         """
         self._first = await anext(self._responses)
         self.total_bytes = len(self._first.blob) + self._first.remaining_bytes
@@ -82,6 +82,7 @@ class SnapshotDownload:
         if not answers:
             raise errors[0][1]
         async with self._channel.only(newest_of(answers)) as server_channel:
+            await check_unencrypted(server_channel)
             stream = await server_channel.stream(methods.SNAPSHOT)
             try:
                 async for response in checked_chunks(stream):

@@ -7,7 +7,9 @@ import sys
 
 from tests.support.clients.twistedkvctl import CommandCase, environment_at
 from tests.support.commands.operations import SnapshotScenarios
+from tests.support.security.encryption import MARKER, OLD, files_with, write_keys
 from tests.support.servers.launchers.processes import HANG_S, TwistedkvProcess
+from tests.support.servers.launchers.production import ENCRYPTION
 
 
 class SnapshotTests(SnapshotScenarios, CommandCase):
@@ -44,3 +46,30 @@ class SnapshotTests(SnapshotScenarios, CommandCase):
                 saving.send_signal(signal.SIGHUP)
                 status = saving.wait(HANG_S)
         self.assertEqual((status, list(self.home.iterdir())), (-signal.SIGHUP, []))
+
+
+class EncryptedStoreTests(CommandCase):
+    not_preset = (ENCRYPTION,)
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.key = write_keys(self.directory / "keys", OLD)
+        (self.server,) = self.start(TwistedkvProcess, options=(self.key,), plaintext=True)
+        self.put_all({"a": MARKER})
+
+    def test_without_key(self) -> None:
+        """Nothing is written to any kind of destination. An empty variable does not ask for plaintext."""
+        for arguments in (("a.db",), ("-",), (".", "--keep=1"), ("a.db", "--encryption-key-command=")):
+            self.assertIn("--encryption-key-file", self.refusal("snapshot", "save", *arguments, status=5))
+        empty = {f"{prefix}_ENCRYPTION_KEY_FILE": "" for prefix in ("TWISTEDKV", "TWISTEDKVCTL")}
+        self.run_command("snapshot", "save", "a.db", status=5, **empty)
+        self.assertEqual(list(self.home.iterdir()), [])
+
+    def test_with_key(self) -> None:
+        self.tkv("snapshot", "save", "a.db", self.key)
+        self.run_command("snapshot", "save", ".", "--keep=1", TWISTEDKV_ENCRYPTION_KEY_FILE=self.key.partition("=")[2])
+        self.assertEqual(files_with(self.home, MARKER), [])
+
+    def test_plaintext_on_request(self) -> None:
+        self.tkv("snapshot", "save", "a.db", "--encryption-key-file=")
+        self.assertEqual(files_with(self.home, MARKER), [str(self.home / "a.db")])

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from tests.support.clients.v2 import V2Request
 from tests.support.clients.v2pages import ask
+from tests.support.security.encryption import OLD, write_keys
 from tests.support.security.pki import issue_user_certificate
 from tests.support.servers.cases.console import PASSWORD, MemberConsoleCase
 from tests.support.servers.launchers.production import AUTHENTICATION
@@ -83,6 +84,13 @@ class CertificateTests(MemberConsoleCase):
             request = json.dumps({"method": "PUT", "key": "/a", "form": {"value": "1"}})
             self.assertEqual(self.request("/ui/v2", request, cookie=cookie).status, 200, self.body)
             self.assertEqual(json.loads(self.body)["node"]["value"], "1")
+
+    def test_snapshot_of_encrypted_store(self) -> None:
+        """The page gets an error instead of the address of a download."""
+        self.start_server("--enable-ui", write_keys(self.directory / "keys", OLD))
+        self.enable_authentication()
+        self.request("/ui/snapshot", cookie=self.log_in(json.dumps({"user": "root", "password": PASSWORD})))
+        self.assertIn("--encryption-key-file", json.loads(self.body)["error"])
 
     def test_audit(self) -> None:
         """The audit trail has the user and address of the browser."""

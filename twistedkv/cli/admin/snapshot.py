@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
 import click
+from click.core import ParameterSource
 
 from twistedkv.cli.admin.restorepoints import list_windows, series_option, time_ms
 from twistedkv.cli.admin.snapshotfiles import file_errors, input_stream, keyring_from, location_of, snapshot_input
@@ -109,8 +110,10 @@ def save(file: str, keep: RetentionPolicy | None, **keys: str) -> None:
 
     FILE appears only when the snapshot is complete. With several --endpoints, saves the data of the most up-to-date
     server. With authentication, this requires the role root. The file contains all password hashes, so it is readable
-    only by you. It is encrypted only if you specify a key, and never contains the CA; keep a copy of a member's pki
-    directory, too.
+    only by you. It never contains the CA; keep a copy of a member's pki directory, too.
+
+    With a key, the snapshot is encrypted. If the server encrypts its data, the key is required, unless you ask for
+    plaintext with an empty --encryption-key-file= on the command line.
 
     With --keep, the file is named like an automatic backup, and older backups of this cluster are deleted, including
     automatic ones. 24,48h,7d,4w keeps the newest 24, and the last one of each of 48 hours, 7 days and 4 weeks. Days and
@@ -129,11 +132,13 @@ def save(file: str, keep: RetentionPolicy | None, **keys: str) -> None:
         # etcdctl exits with this status.
         raise CommandError(f"{file} is a directory", ExitStatus.INTERRUPTED, hint=advice)
     keyring = keyring_from(keys)
+    source = click.get_current_context().get_parameter_source("encryption_key_file")
+    lacks_key = keyring is None and source is not ParameterSource.COMMANDLINE
     try:
         if location is None:
-            _save_to_file(file, keyring)
+            _save_to_file(file, keyring, lacks_key)
         else:
-            _save_to_location(location, keep, keyring)
+            _save_to_location(location, keep, keyring, lacks_key)
     except BrokenPipeError:  # The reader of standard output has exited.
         raise
     except OSError as error:
@@ -152,21 +157,23 @@ def _retention(text: str) -> RetentionPolicy:
         raise click.BadParameter(f"expected {BACKUP_KEEP.expected}") from None
 
 
-def _save_to_file(name: str, keyring: Keyring | None) -> None:
+def _save_to_file(name: str, keyring: Keyring | None, lacks_key: bool) -> None:
     with open_output(name) as output:
         if keyring is None:
-            version = run_connected(lambda channel: _save_newest(channel, output))
+            version = run_connected(lambda channel: _save_newest(channel, output, lacks_key))
         else:
             from twistedkv.server.backup.manual import save_encrypted, temporary_snapshot
 
             with temporary_snapshot(None, keyring) as file:
-                version = run_connected(lambda channel: _save_newest(channel, file))
+                version = run_connected(lambda channel: _save_newest(channel, file, lacks_key))
                 save_encrypted(file, output, keyring)
     if name != STREAM and not is_device(Path(name)):  # /dev/stdout must contain only the data.
         _show_saved(name, version)
 
 
-def _save_to_location(location: BackupLocation, keep: RetentionPolicy | None, keyring: Keyring | None) -> None:
+def _save_to_location(
+    location: BackupLocation, keep: RetentionPolicy | None, keyring: Keyring | None, lacks_key: bool
+) -> None:
     from twistedkv.admin.servers import get_status
     from twistedkv.server.backup.archive import BackupArchive
     from twistedkv.server.backup.manual import DownloadedSnapshot, save_to_store, temporary_snapshot
@@ -175,7 +182,7 @@ def _save_to_location(location: BackupLocation, keep: RetentionPolicy | None, ke
     async def download(channel: Channel) -> tuple[ResponseHeader, str]:
         async with channel.only(await _choose_server(channel)) as server_channel:
             status = await get_status(server_channel)
-            return status.header, await _download(server_channel, file)
+            return status.header, await _download(server_channel, file, lacks_key)
 
     archive = BackupArchive(location.store, keyring)
     # The series is known only once the snapshot is complete, so the snapshot goes to a temporary file first.
@@ -202,10 +209,10 @@ def _show_saved(name: str, version: str) -> None:
     write_lines(lines)
 
 
-async def _save_newest(channel: Channel, file: IO[bytes]) -> str:
+async def _save_newest(channel: Channel, file: IO[bytes], lacks_key: bool) -> str:
     """Write a snapshot of the server with the newest data to ``file``, and return the server's version."""
     async with channel.only(await _choose_server(channel)) as server_channel:
-        return await _download(server_channel, file)
+        return await _download(server_channel, file, lacks_key)
 
 
 async def _choose_server(channel: Channel) -> Endpoint:
@@ -221,11 +228,13 @@ async def _choose_server(channel: Channel) -> Endpoint:
     return endpoint
 
 
-async def _download(server_channel: Channel, file: IO[bytes]) -> str:
+async def _download(server_channel: Channel, file: IO[bytes], lacks_key: bool) -> str:
     """Write a snapshot of this server to ``file``, and return the server's version."""
     from twistedkv.client import methods
-    from twistedkv.client.kv.snapshots import checked_chunks
+    from twistedkv.client.kv.snapshots import check_unencrypted, checked_chunks
 
+    if lacks_key:  # The user has neither given a key nor asked for plaintext.
+        await check_unencrypted(server_channel)
     version, done = "", 0
     stream = await server_channel.stream(methods.SNAPSHOT)
     if "command_timeout" in current_settings().given:
