@@ -4,6 +4,7 @@ Each request is made by one of the users, anonymously, or with an invalid token.
 :mod:`tests.support.comparison.differential`.
 """
 
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
@@ -208,6 +209,7 @@ def run(
     ]
     planned = [("nobody", Step(EntryPoint.GRPC, request)) for request in _SETUP] + logins
     refused = 0
+    without_password: defaultdict[str, bool] = defaultdict(bool)
     for number in range(1, steps + 1):
         if planned:
             user, step = planned.pop(0)
@@ -219,7 +221,13 @@ def run(
             step = source.next()
             of_root = "Auth" in step.request.DESCRIPTOR.name and random.random() < 0.8
             user = ROOT if of_root else random.choice((ROOT, *_USERS, *_USERS, *_USERS, "nobody", "invalid"))
-        expected, found = reference.send(step, user), subject.send(step, user)
+        found = subject.send(step, user)
+        is_ignored = isinstance(step.request, pb.AuthUserChangePasswordRequest) and without_password[step.request.name]
+        if is_ignored and found.code == Code.FAILED_PRECONDITION:
+            continue  # etcd reports success, and ignores the password; see docs/differences.md.
+        expected = reference.send(step, user)
+        if isinstance(step.request, pb.AuthUserAddRequest) and not expected.text:
+            without_password[step.request.name] = step.request.options.no_password
         follow(source, step, expected)
         refused += expected.text == "etcdserver: permission denied"
         if not same(step, expected, found):

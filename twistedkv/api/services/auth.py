@@ -14,9 +14,8 @@ from typing import Final, Protocol
 
 from google.protobuf.message import Message
 from twisted.internet.defer import Deferred
-from twisted.logger import Logger
 
-from twistedkv.errors import AuthFailedError, AuthNotEnabledError, NoPasswordError
+from twistedkv.errors import AuthFailedError, AuthNotEnabledError, Code, NoPasswordError, RPCError
 from twistedkv.pb import methods as api
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.raft_internal_pb2 import InternalAuthenticateRequest, InternalRaftRequest
@@ -27,8 +26,6 @@ from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import Caller, header_of
-
-_log = Logger()
 
 _CHANGES: Final = (
     *(api.AUTH_ENABLE, api.AUTH_DISABLE),
@@ -75,13 +72,21 @@ class AuthService:
 
     async def _change(self, call: Call) -> bytes:
         request = call.method.request.FromString(call.message)
-        if isinstance(request, (pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest)):
+        if isinstance(request, pb.AuthUserChangePasswordRequest):
+            await self.until_readable()
+            self.applier.checks.entry(_entry(request, call.caller))
+            user = self._store.find(request.name)
+            if user is not None and user.options.no_password:  # The state machine, like etcd's, would ignore it.
+                raise RPCError(
+                    Code.FAILED_PRECONDITION,
+                    f"twistedkv: the user {request.name} was created without a password, and cannot get one; "
+                    "invite it with `tkv user invite`, or add a user with a password and grant it the same roles",
+                )
+            if request.password or not request.hashedPassword:
+                await self._hash_password(request)
+        elif isinstance(request, pb.AuthUserAddRequest) and (request.password or not request.options.no_password):
             await self._hash_password(request)
         reply: bytes = await self.proposer.propose_request(_entry(request, call.caller))
-        if isinstance(request, pb.AuthUserChangePasswordRequest):
-            user = self._store.find(request.name)
-            if user is not None and user.options.no_password:  # The call succeeds, as in etcd.
-                _log.warn("user {name!r} was created without a password, so the new one is ignored", name=request.name)
         return reply
 
     async def _delete_user(self, call: Call) -> bytes:
@@ -96,9 +101,11 @@ class AuthService:
 
     async def _hash_password(self, request: pb.AuthUserAddRequest | pb.AuthUserChangePasswordRequest) -> None:
         """Replace the password of a request by its hash."""
-        if request.password or (isinstance(request, pb.AuthUserAddRequest) and not request.options.no_password):
-            hashed = await self.passwords.hashed(request.password.encode())
-            request.hashedPassword = base64.b64encode(hashed.encode()).decode()
+        if not request.password:
+            text = "twistedkv: empty password; specify one, or add a user who has only a certificate with --no-password"
+            raise RPCError(Code.INVALID_ARGUMENT, text)
+        hashed = await self.passwords.hashed(request.password.encode())
+        request.hashedPassword = base64.b64encode(hashed.encode()).decode()
         request.password = ""
 
     async def _ask(self, call: Call) -> bytes:

@@ -5,7 +5,6 @@ import base64
 from google.protobuf.message import Message
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.logs import logged_warnings
 from tests.support.members.services import ServingMember
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import UserAddOptions
@@ -40,7 +39,7 @@ class AuthServiceTests(SynchronousTestCase):
 
     def test_passwords_are_not_stored(self) -> None:
         """The log gets a hash. A user may have no password at all."""
-        for name, password in (("ann", "very secret"), ("bob", "")):
+        for name, password in (("ann", "very secret"), ("bob", " ")):
             self.assertEqual(self.refusal("UserAdd", pb.AuthUserAddRequest(name=name, password=password)), "")
             user = self.store.find(name)
             assert user is not None
@@ -51,14 +50,25 @@ class AuthServiceTests(SynchronousTestCase):
         assert user is not None
         self.assertEqual(user.password, b"")
 
-    def test_ignored_password_is_logged(self) -> None:
-        """As in etcd, a new password for a user without one succeeds without an effect. That causes a warning."""
-        warnings = logged_warnings(self)
-        for name, no_password in (("ann", False), ("cat", True)):
-            self.refusal("UserAdd", pb.AuthUserAddRequest(name=name, options=UserAddOptions(no_password=no_password)))
-            change = pb.AuthUserChangePasswordRequest(name=name, password="pw")
-            self.assertEqual(self.refusal("UserChangePassword", change), "")
-            self.assertEqual(len(warnings), int(no_password))
+    def test_refused_passwords(self) -> None:
+        """An empty password is refused, and so is a new one for a user who has none. Nothing changes."""
+        self.enable()
+        self.refusal("UserAdd", pb.AuthUserAddRequest(name="cat", options=UserAddOptions(no_password=True)))
+        revision = self.store.revision
+        for name, request in (
+            ("UserAdd", pb.AuthUserAddRequest(name="bob")),
+            ("UserAdd", pb.AuthUserAddRequest(name="bob", hashedPassword="eA==")),
+            ("UserChangePassword", pb.AuthUserChangePasswordRequest(name="ann")),
+            ("UserChangePassword", pb.AuthUserChangePasswordRequest(name="cat", password="pw")),
+        ):
+            self.assertNotEqual(self.refusal(name, request), "", request)
+        self.assertEqual(self.store.revision, revision)
+
+    def test_only_root_learns_who_has_no_password(self) -> None:
+        self.enable()
+        self.refusal("UserAdd", pb.AuthUserAddRequest(name="cat", options=UserAddOptions(no_password=True)))
+        change = pb.AuthUserChangePasswordRequest(name="cat", password="pw")
+        self.assertEqual(self.refusal("UserChangePassword", change, "ann"), "etcdserver: permission denied")
 
     def test_a_client_cannot_choose_the_hash(self) -> None:
         """The field for the hash is only for the log."""
