@@ -232,7 +232,7 @@ def _prompt(question: str, otherwise: str, default: str | None = None, hide: boo
         if sys.stdin.isatty():
             raise
         raise CommandError(otherwise, ExitStatus.BAD_ARGUMENTS) from None
-    return answer
+    return answer.rstrip("\r")  # A piped line may end in CRLF.
 
 
 def _prompt_for_file(question: str, otherwise: str, default: str | None = None) -> str:

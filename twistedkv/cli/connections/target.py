@@ -10,6 +10,7 @@ from typing import Final
 
 import click
 
+from twistedkv.cli.encoding import typed_text
 from twistedkv.cli.failures import BAD_FORMAT, CommandError, ExitStatus
 from twistedkv.cli.options import FORMATS, GlobalSettings, print_settings
 from twistedkv.client.config import profiles as client_profiles
@@ -68,6 +69,11 @@ def lacks_password(settings: GlobalSettings) -> bool:
     return bool(settings.user) and ":" not in settings.user and settings.password is None
 
 
+def password_in(line: bytes) -> str:
+    """The password in a line of standard input: all of it but the line break."""
+    return typed_text(line.rstrip(b"\r\n"))
+
+
 def piped_password(read_line: Callable[[], bytes]) -> str | None:
     """The next line of standard input, as in etcdctl; None if there is a terminal to prompt on."""
     if not sys.stdin.isatty():
@@ -75,7 +81,7 @@ def piped_password(read_line: Callable[[], bytes]) -> str | None:
             # If this succeeds, there is a terminal, although standard input is redirected.
             os.close(os.open(os.ctermid(), os.O_RDWR))
         except OSError, AttributeError:  # Windows lacks os.ctermid.
-            return os.fsdecode(read_line().rstrip(b"\r\n"))
+            return password_in(read_line())
     return None
 
 
