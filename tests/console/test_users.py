@@ -92,7 +92,10 @@ class ManagementTests(UsersCase):
         self.server = None
         pki = member.directory / "data" / "pki"
         files = (f"--cacert={pki}/ca.crt", f"--cert={pki}/client.crt", f"--key={pki}/client.key")
-        page = self.open_view(f"--endpoints=https://{member.address}", *files)
+        connection = (f"--endpoints=https://{member.address}", *files)
+        self.tkv("user", "add", f"root:{PASSWORD}", *connection)
+        self.tkv("auth", "enable", *connection)
+        page = self.open_view(*connection, f"--user=root:{PASSWORD}")
         dialog = page.get_by_role("dialog")
         self.press("New user")
         dialog.get_by_label("Name", exact=True).fill("shop")
@@ -107,6 +110,29 @@ class ManagementTests(UsersCase):
         dialog.get_by_role("button", name="Close").click()
         for prefix in ("teams/shop/", "cart/", "services/shop/"):
             expect(self.entry(page, "Roles", "shop")).to_contain_text(prefix)
+        shop = self.entry(page, "Users", "shop")
+        shop.get_by_role("button", name="Password").click()
+        self.fill_passwords(dialog, PASSWORD)
+        dialog.get_by_role("button", name="Change").click()
+        expect(dialog.get_by_role("alert")).to_be_visible()
+        dialog.get_by_role("button", name="Cancel").click()
+        shop.get_by_role("button", name="Delete").click()
+        dialog.get_by_role("button", name="Delete").click()
+        expect(self.entry(page, "Roles", "shop")).to_have_count(0)
+
+    def test_read_over_readwrite(self) -> None:
+        """The writing is taken away, also if another permission starts at the same key."""
+        self.start_server()
+        key, prefix = Permission(key=b"a"), Permission(permType=READWRITE, key=b"a", range_end=b"b")
+        self.call(pb.AuthRoleAddRequest(name="ci"))
+        self.call(*(pb.AuthRoleGrantPermissionRequest(name="ci", perm=perm) for perm in (key, prefix)))
+        page = self.open_view()
+        dialog = page.get_by_role("dialog")
+        self.entry(page, "Roles", "ci").get_by_role("button", name="Add permission").click()
+        dialog.get_by_label("Prefix").fill("a")
+        dialog.get_by_role("button", name="Grant").click()
+        expect(dialog).to_have_count(0)
+        self.assertEqual([perm.permType for perm in self.call(pb.AuthRoleGetRequest(role="ci")).perm], [READ, READ])
 
     def test_enable_without_a_user(self) -> None:
         """A console that has no user reports that, and no outage."""

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from twistedkv.admin.users.roles import delete_user, grant_permission
 from twistedkv.api.http.jsonpb import from_json, to_json
 from twistedkv.console.sessions import ConsoleSession, ReadOnlyError
 from twistedkv.errors import Code, RPCError
@@ -47,4 +48,8 @@ async def forward(session: ConsoleSession, method: Method[Any, Any], body: bytes
         request = from_json(body, method.request)
     except JSONError as error:
         raise RPCError(Code.INVALID_ARGUMENT, str(error)) from None
+    if method is methods.USER_DELETE:
+        return to_json(await delete_user(session.channel, request))
+    if method is methods.ROLE_GRANT_PERMISSION:
+        return to_json(await grant_permission(session.channel, request))
     return to_json(await session.channel.unary(method, request))

@@ -69,6 +69,30 @@ class UserTests(LoginScenarios, CommandCase):
         self.assertEqual((json.loads(found.stdout)["count"], found.stderr), (1, ""))
         self.assertIn("authentication failed", self.refusal("get", "a", "--user=root", status=2))
 
+    def test_new_passwords(self) -> None:
+        """A password is never empty, and each way to log in takes the whole line."""
+        (self.server,) = self.start(TwistedkvProcess, plaintext=True)
+        for arguments, stdin in (
+            ("root --interactive=false", "\r\n"),
+            ("root --interactive=false", ""),
+            ("root:", ""),
+            ("root --new-user-password= --interactive=false", "unused\n"),
+            ("root --new-user-password=unused --no-password", ""),
+            ("spiffe://example.org/web", ""),
+        ):
+            self.refusal("user", "add", *arguments.split(), stdin=stdin, status=ExitStatus.BAD_ARGUMENTS)
+        self.assertEqual(self.tkv("user", "list"), "")
+        password = " two: words "
+        self.run_command("user", "add", "root", "--interactive=false", stdin=f"{password}\r\n")
+        self.tkv("user", "add", "shop", "--no-password")
+        self.refusal("user", "passwd", "shop", "--interactive=false", stdin="new\n")
+        self.tkv("auth", "enable")
+        self.tkv("user", "list", f"--user=root:{password}")
+        self.tkv("user", "list", "--user=root", f"--password={password}")
+        self.run_command("user", "list", "--user=root", stdin=password)
+        self.run_command("txn", "--user=root", stdin=f"\n\n\n{password}\r\n")
+        self.run_command("login", f"http://{self.server.address}", stdin=f"root\r\n{password}\r\n")
+
     def test_a_password_after_a_transaction(self) -> None:
         """In any other place, it makes the transaction invalid, and is not printed."""
         (self.server,) = self.start(TwistedkvProcess, plaintext=True)

@@ -437,10 +437,22 @@ class ClientTests(_Case):
         self.assertRegex(self.tkv("--profile=root", "certs", "list"), r"ann\W+client\W+\w{8}.*valid")
         self.assert_secret(lines["root"].split()[2], ended.stdout, ended.stderr)
 
+    def test_invited_root(self) -> None:
+        """An invitation for root is enough to enable authentication, unlike a revoked one or a certificate."""
+        self.found()
+        self.admin("user", "invite", "root")
+        self.admin("certs", "revoke", "root")
+        self.tkv("certs", "create", "made", f"--ca={self.first.pki}", "--user=root")  # identifies no user
+        made = ("--cacert=made/ca.crt", "--cert=made/root.crt", "--key=made/root.key")
+        self.assert_fails(self.attempt(f"--endpoints=https://{self.first.address}", *made, "auth", "enable"), "root")
+        line = self.admin("user", "invite", "root")
+        self.admin("auth", "enable")
+        self.tkv(*line.split()[1:])
+        self.assertEqual(self.tkv("user", "list").split(), ["root"])
+
     def test_teams(self) -> None:
         """A team can use its keys and services without a single refusal, and a second team can only find them."""
         self.found("--audit-log=audit")
-        self.admin("user", "add", "root:secret")
         self.login("root")
         self.tkv("auth", "enable")
         for name in ("shop", "shopping"):

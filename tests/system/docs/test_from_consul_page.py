@@ -18,6 +18,7 @@ class PageTests(DocumentationCase):
         export = f"{program('consul')} kv export -http-addr=127.0.0.1:{consul_port}"
         page = page.replace("$ consul lock", f"$ {program('consul')} lock -http-addr=127.0.0.1:{port}")
         self.run_block(Block("", "sh", "twistedkv --data-dir=data\n"))
+        self.run_block(Block("", "sh", "tkv user add root:pw\ntkv auth enable\nexport TWISTEDKVCTL_USER=root:pw\n"))
         self.run_page(page.replace("consul kv export", export))
         self.assertEqual({key: request(port, f"/v1/kv/{key}?raw").body for key in VALUES}, VALUES)
         external = {each["ServiceAddress"] for each in request(port, "/v1/catalog/service/db").json}

@@ -49,7 +49,10 @@ class PageTests(DocumentationCase):
 
     def test_certificates(self) -> None:
         """A client is invited and revoked, and the CA is rotated."""
-        self.run_page(PAGES["certificates.md"])
+        # The variable gives the test's port, and would override the profile.
+        self.run_page(
+            PAGES["certificates.md"].replace("tkv auth enable\n", "export TWISTEDKVCTL_ENDPOINTS=\ntkv auth enable\n")
+        )
         self.assertTrue((self.directory / "shop-certs/client.key").exists())
 
     def test_reference_certificates(self) -> None:

@@ -257,7 +257,9 @@ class MembersTests(ChartCase):
         (pod,) = self.pods("--set=members=1")
         pod.start()
         (command,) = re.findall(r"kv-0 -- tkv (.*) \| kubectl apply", "".join(_blocks("sh")))
-        secret = yaml.safe_load(pod.tkv(*command.split()))
+        pod.tkv("user", "add", "root:secret")
+        pod.tkv("auth", "enable")
+        secret = yaml.safe_load(pod.tkv(*command.replace("--user root", "--user root:secret").split()))
         self.assertEqual(
             (secret["apiVersion"], secret["kind"], secret["metadata"]), ("v1", "Secret", {"name": "shop-kv"})
         )

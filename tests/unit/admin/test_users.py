@@ -4,6 +4,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.admin.users.creation import NewUser
+from twistedkv.admin.users.roles import delete_user, grant_permission
 from twistedkv.admin.users.teams import team_grants
 from twistedkv.agent.supervisor.restarts import RESTARTS, group_of
 from twistedkv.errors import KVError, NoSpaceError
@@ -61,15 +62,31 @@ class GrantTests(SynchronousTestCase):
             self.assertRaises(ValueError, team_grants, [], [service])
 
 
-class NewUserTests(MemoryClusterCase):
+class UsersCase(MemoryClusterCase):
     def setUp(self):
         super().setUp()
+        self.member.answer("UserAdd", pb.AuthUserAddRequest(name="root", password="pw"))
+        self.member.answer("UserGrantRole", pb.AuthUserGrantRoleRequest(user="root", role="root"))
+        self.member.answer("AuthEnable", pb.AuthEnableRequest())
         self.cluster.methods = dict(self.cluster.member.table.by_path)
 
         async def invite(call):  # a member in memory has no CA
             return InviteResponse().SerializeToString()
 
         self.cluster.replace(ServerMethod(methods.INVITE, replying(invite)))
+
+    def channel(self):
+        return super().channel(user="root", password="pw")
+
+    def revision(self):
+        return self.member.applier.auth.revision
+
+    def roles(self):
+        return list(self.call(methods.ROLE_LIST, pb.AuthRoleListRequest()).roles)
+
+    def add_user(self, name, role):
+        self.call(methods.USER_ADD, pb.AuthUserAddRequest(name=name, options=UserAddOptions(no_password=True)))
+        self.call(methods.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=name, role=role))
 
     def call(self, method, request):
         return self.run_now(self.channel().unary(method, request))
@@ -94,9 +111,35 @@ class NewUserTests(MemoryClusterCase):
             (each.key, each.permType) for each in self.call(methods.ROLE_GET, pb.AuthRoleGetRequest(role=role)).perm
         ]
 
+
+class NewUserTests(UsersCase):
+    def test_without_authentication(self):
+        """Permissions that would not be enforced are refused. A workload has no access, so it can be prepared."""
+        self.call(methods.AUTH_DISABLE, pb.AuthDisableRequest())
+        before, workload = self.revision(), "spiffe://example.org/web"
+        for grants in (team_grants(["shop/"], []), team_grants([], ["shop"])):
+            shop, web = (NewUser(self.channel(), name, grants, [].append) for name in ("shop", workload))
+            for work in (shop.invite(), shop.complete(), shop.create("pw"), web.invite()):
+                self.failureResultOf(self.begin(work), KVError)
+        self.assertEqual(self.revision(), before)
+        self.invite("shop")
+        self.run_now(web.complete())
+        self.assertEqual(self.roles(), [workload])
+
+    def test_role_of_nobody(self):
+        """An existing role is not granted, even if it is empty, or was revoked from this user."""
+        self.add_role("empty", {})
+        self.add_role("old", {b"old/": READWRITE})
+        self.invite("shop", "shop/")
+        self.call(methods.USER_REVOKE_ROLE, pb.AuthUserRevokeRoleRequest(name="shop", role="shop"))
+        before = self.revision()
+        for name in ("empty", "old", "shop"):
+            self.refusal(name, "new/")
+        self.assertEqual(self.revision(), before)
+
     def test_again(self):
         """A second run changes nothing, and a third one adds a prefix."""
-        self.assertIn("tkv auth enable", self.invite("shop", "shop/", services=["shop"]))
+        self.invite("shop", "shop/", services=["shop"])
         before = self.call(methods.AUTH_STATUS, pb.AuthStatusRequest()).authRevision
         self.invite("shop", "shop/", services=["shop"])
         self.assertEqual(self.call(methods.AUTH_STATUS, pb.AuthStatusRequest()).authRevision, before)
@@ -106,6 +149,7 @@ class NewUserTests(MemoryClusterCase):
     def test_existing_role(self):
         """A role loses no permission, and the report names those that it had."""
         self.add_role("shop", {b"old/": READ, b"shop/": READ, b"services/": WRITE, b"service-status/": READWRITE})
+        self.add_user("shop", "shop")
         report = self.invite("shop", "shop/")
         self.assertIn("read old/", report)
         self.assertIn("write services/", report)
@@ -116,12 +160,11 @@ class NewUserTests(MemoryClusterCase):
     def test_role_of_others(self):
         """The users of an unrelated role do not get the team's keys, and root is no team."""
         self.add_role("shop", {})
-        self.call(methods.USER_ADD, pb.AuthUserAddRequest(name="ann", options=UserAddOptions(no_password=True)))
-        self.call(methods.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user="ann", role="shop"))
+        self.add_user("ann", "shop")
         self.assertIn("ann", self.refusal("shop", "shop/"))
         self.refusal("root", "shop/")
         self.assertEqual(self.permissions("shop"), [])
-        self.assertEqual(self.call(methods.USER_LIST, pb.AuthUserListRequest()).users, ["ann"])
+        self.assertEqual(self.call(methods.USER_LIST, pb.AuthUserListRequest()).users, ["ann", "root"])
 
     def test_overlap(self):
         """The report names another team only if the two share a prefix or a service."""
@@ -145,3 +188,65 @@ class NewUserTests(MemoryClusterCase):
             self.invite(name, "shop/")
             self.assertEqual(self.permissions(name), self.permissions("whole"))
             self.assertEqual(self.call(methods.USER_GET, pb.AuthUserGetRequest(name=name)).roles, [name])
+
+
+class DeletionTests(UsersCase):
+    def delete(self, name):
+        self.run_now(delete_user(self.channel(), pb.AuthUserDeleteRequest(name=name)))
+
+    def test_role_of_the_invitation(self):
+        """A later user of the same name has only its own prefix."""
+        self.invite("deploy", "shop/")
+        self.invite("deploy", "cart/")
+        self.delete("deploy")
+        self.assertEqual(self.roles(), [])
+        self.invite("deploy", "blog/")
+        self.assertEqual({b"shop/", b"cart/", b"blog/"} & set(dict(self.permissions("deploy"))), {b"blog/"})
+
+    def test_role_that_others_have(self):
+        self.invite("shop", "shop/")
+        self.add_user("ann", "shop")
+        self.delete("shop")
+        self.assertEqual(self.roles(), ["shop"])
+
+    def test_role_of_an_administrator(self):
+        """It stays, even if it has the user's name and all permissions of an invitation."""
+        self.add_role("shop", {})
+        self.add_user("shop", "shop")
+        self.invite("shop", "shop/")
+        self.delete("shop")
+        self.assertEqual(self.roles(), ["shop"])
+
+
+class PermissionTests(UsersCase):
+    def grant(self, kind, key, range_end=b""):
+        perm = Permission(permType=kind, key=key, range_end=range_end)
+        return self.begin(grant_permission(self.channel(), pb.AuthRoleGrantPermissionRequest(name="ci", perm=perm)))
+
+    def test_replaced(self):
+        """A permission replaces all for the same keys, also behind another one that starts at the same key."""
+        self.add_role("ci", {})
+        self.successResultOf(self.grant(READ, b"/app"))
+        duplicate = Permission(permType=READWRITE, key=b"/app", range_end=b"/apq")
+        for kind in (READ, WRITE):
+            for _ in range(2):
+                self.call(methods.ROLE_GRANT_PERMISSION, pb.AuthRoleGrantPermissionRequest(name="ci", perm=duplicate))
+            self.successResultOf(self.grant(kind, b"/app", b"/apq"))
+            self.assertEqual(self.permissions("ci"), [(b"/app", READ), (b"/app", kind)])
+
+    def test_replaced_in_one_step(self):
+        """Where the server replaces the permission, the role's users can read all the time."""
+        self.add_role("ci", {b"a/": READWRITE})
+        before = self.revision()
+        self.successResultOf(self.grant(READ, b"a/", b"a0"))
+        self.assertEqual((self.permissions("ci"), self.revision()), ([(b"a/", READ)], before + 1))
+
+    def test_within_a_wider_permission(self):
+        """A grant that cannot take the access away is refused. One that adds access is not."""
+        self.add_role("ci", {b"a/": READWRITE, b"b/": WRITE, b"b/1/": READWRITE})
+        before = self.revision()
+        for grant in ((READ, b"a/1"), (READ, b"a/1/", b"a/10"), (WRITE, b"a/1"), (READ, b"b/1/", b"b/10")):
+            self.failureResultOf(self.grant(*grant), KVError)
+        self.assertEqual(self.revision(), before)
+        for grant in ((READ, b"b/2"), (READ, b"b/2"), (READ, b"\0", b"\0"), (READWRITE, b"a/1")):
+            self.successResultOf(self.grant(*grant))

@@ -6,12 +6,14 @@ import locale
 import shlex
 import sys
 import unicodedata
+from itertools import product
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.commands.changes import ChangeCase
+from twistedkv.admin.users import roles
 from twistedkv.admin.users.teams import grant_lines, team_grants
 from twistedkv.cli import session
 from twistedkv.cli.admin import users
@@ -20,7 +22,7 @@ from twistedkv.cli.keyspace import diff, history, listing, transfer
 from twistedkv.cli.kv import keys
 from twistedkv.cli.kv.lines import InputLines, typed_line, typed_words
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.methods import DELETE_RANGE, PUT, RANGE
+from twistedkv.pb.methods import DELETE_RANGE, PUT, RANGE, ROLE_GRANT_PERMISSION
 
 # 状态 and 聽 in GBK are also valid UTF-8, where the latter is a space. 乗, 功 and 表 end with the byte of a backslash.
 SAMPLES = (
@@ -113,6 +115,8 @@ class InputTests(LocaleCase):
     def test_permissions_are_in_utf_8_with_a_warning(self) -> None:
         self.encoding, requests = "gbk", []
         self.patch(users, "ask", lambda method, request: requests.append(request) or method.response())
+        self.patch(users, "run_connected", lambda work: work(None))
+        self.patch(roles, "grant_permission", lambda channel, request: users.ask(ROLE_GRANT_PERMISSION, request))
         for words in (("grant-permission", "r", "read"), ("revoke-permission", "r")):
             self.assertEqual(self.run_command("role", *words, "商店", "商铺").stderr.count("Warning"), 1)
         for keys_of_request in (requests[0].perm, requests[1]):
@@ -171,14 +175,13 @@ class InputTests(LocaleCase):
         text = '\ufeffmod("a")\xa0= "0"\r\n\u3000\r\n\xa0\xa0put a "1\u3000"\r\n\r\n\r\n\r\n'
         self.assertEqual((self.txn(text).stderr, self.take()), ("", {b"a": "1\u3000".encode()}))
 
-    def test_password_ends_at_a_space_with_a_warning(self) -> None:
+    def test_password_is_the_whole_line(self) -> None:
         self.encoding, requests = "gbk", []
         self.patch(users, "ask", lambda method, request: requests.append(request) or method.response())
-        for line, warnings in (("口令\r\n", 0), ("口令 rest\n", 1)):
-            result = self.run_command(
-                "user", "passwd", "a", "--interactive=false", stdin=io.BytesIO(line.encode("gbk"))
-            )
-            self.assertEqual((requests[-1].password, len(result.stderr.splitlines())), ("口令", warnings))
+        for command, password, end in product(("add", "passwd"), ("口令", " 口令\tand rest "), ("\n", "\r\nb\n", "")):
+            stdin = io.BytesIO((password + end).encode("gbk"))
+            result = self.run_command("user", command, "a", "--interactive=false", stdin=stdin)
+            self.assertEqual((requests.pop().password, result.stderr), (password, ""))
 
 
 class InputLinesTests(SynchronousTestCase):

@@ -3,16 +3,16 @@
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
 
-from twistedkv.admin.users.invitations import issue_invitation
+from twistedkv.admin.users.invitations import issue_invitation, valid_for
+from twistedkv.admin.users.roles import MARK, holders_of, permissions_of, roles_of
 from twistedkv.admin.users.teams import TeamGrant, grant_lines
 from twistedkv.client.transport.channel import Channel
-from twistedkv.errors import Code, KVError, RoleExistsError, RPCError, UserExistsError
+from twistedkv.errors import Code, KVError, RPCError, UserExistsError
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission, UserAddOptions
-from twistedkv.pb.certificates_pb2 import Invitation, InviteRequest, Issued, ListRequest
+from twistedkv.pb.certificates_pb2 import Invitation, InviteRequest, Issued
 from twistedkv.protocols.tls.spiffe import SCHEME
 from twistedkv.state.auth.store import ROOT
 from twistedkv.text.printable import printable
@@ -34,10 +34,10 @@ class NewUser:
 
     async def invite(self) -> Invitation:
         """Create whatever is missing of the user and its role, and return an invitation."""
-        await self._check_role()
+        await self._check_role(is_invited=True)
         # This comes first, so that nothing is created if the cluster cannot invite the user.
         invitation = await issue_invitation(self.channel, InviteRequest(name=self.name))
-        if self.name != ROOT:  # root is not created here, because it needs a password in case its certificate is lost.
+        if self.name != ROOT:  # root may still be given a password. Otherwise, `tkv auth enable` creates it.
             with suppress(UserExistsError):
                 await self._add_user("")
         await self._grant()
@@ -56,31 +56,31 @@ class NewUser:
             await self._add_user("")
         await self._grant()
 
-    async def _check_role(self) -> None:
-        """Refuse to give the team's keys to the users of an unrelated role that happens to have this name."""
+    async def _check_role(self, *, is_invited: bool = False) -> None:
+        """Refuse permissions that would not be enforced, and a role of this name that the user does not have."""
+        channel, name = self.channel, self.name
         if not self.grants:
             return
-        if self.name == ROOT:
+        if name == ROOT:
             raise RPCError(Code.INVALID_ARGUMENT, "root has all permissions; choose another name for a team")
-        if self.name not in (await self.channel.unary(methods.ROLE_LIST, pb.AuthRoleListRequest())).roles:
-            return
-        users = (await self.channel.unary(methods.USER_LIST, pb.AuthUserListRequest())).users
-        holders = [user for user in users if self.name in await self._roles_of(user)]
-        others = ", ".join(user for user in holders if user != self.name)
-        if others and self.name not in holders:
+        is_workload = name.startswith(SCHEME) and not is_invited  # It has no access while authentication is disabled.
+        if not is_workload and not (await channel.unary(methods.AUTH_STATUS, pb.AuthStatusRequest())).enabled:
             raise RPCError(
                 Code.FAILED_PRECONDITION,
-                f"the role {self.name} belongs to {others}, who would get the new permissions too; "
-                f"choose another name, or first add the user {self.name} and grant it that role",
+                f"authentication is disabled, so {name} could read and delete all keys; first run "
+                "`tkv user invite root`, log in with that invitation, and run `tkv auth enable`",
             )
-        if others:
-            self.report(f"The role {self.name} also applies to {others}.")
-
-    async def _roles_of(self, user: str) -> Sequence[str]:
-        return (await self.channel.unary(methods.USER_GET, pb.AuthUserGetRequest(name=user))).roles
-
-    async def _permissions_of(self, role: str) -> Sequence[Permission]:
-        return (await self.channel.unary(methods.ROLE_GET, pb.AuthRoleGetRequest(role=role))).perm
+        if name not in (await channel.unary(methods.ROLE_LIST, pb.AuthRoleListRequest())).roles:
+            return
+        holders = await holders_of(channel, name)
+        if name not in holders:
+            raise RPCError(
+                Code.FAILED_PRECONDITION,
+                f"the role {name} exists already, and belongs to {', '.join(holders) or 'no user'}; choose another "
+                f"name, run `tkv role delete {name}`, or first add the user {name} and grant it that role",
+            )
+        if others := ", ".join(user for user in holders if user != name):
+            self.report(f"The role {name} also applies to {others}.")
 
     async def _add_user(self, password: str) -> None:
         options = UserAddOptions(no_password=not password)
@@ -94,13 +94,10 @@ class NewUser:
 
         They were made by hand, or were left behind when an earlier release deleted a user with the same name.
         """
-        now_s = datetime.now(UTC).timestamp()
-        with suppress(KVError):  # The invitation has to be shown in any case.
-            for cert in (await self.channel.unary(methods.LIST_CERTIFICATES, ListRequest())).issued:
-                is_of_user = cert.name == self.name and cert.use == Issued.CLIENT and not cert.member
-                if is_of_user and not cert.is_revoked and cert.expires > now_s:
-                    remedy = f"`tkv certs revoke {cert.key[:8]}` shuts it out"
-                    self.report(f"Warning: an earlier certificate has this name; {remedy}.")
+        for cert in await valid_for(self.channel, self.name):
+            if cert.use == Issued.CLIENT:
+                remedy = f"`tkv certs revoke {cert.key[:8]}` shuts it out"
+                self.report(f"Warning: an earlier certificate has this name; {remedy}.")
 
     async def _grant(self) -> None:
         if not self.grants:
@@ -112,11 +109,23 @@ class NewUser:
             text = f"{error.text}; the role {self.name} may be incomplete, so add or invite the user again"
             raise RPCError(error.code, text) from error
 
+    async def _create_role(self) -> None:
+        """Create the role, mark it and grant it. A role that the user does not have would make the next run fail."""
+        channel, name = self.channel, self.name
+        await channel.unary(methods.ROLE_ADD, pb.AuthRoleAddRequest(name=name))
+        try:
+            await channel.unary(methods.ROLE_GRANT_PERMISSION, pb.AuthRoleGrantPermissionRequest(name=name, perm=MARK))
+            await channel.unary(methods.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=name, role=name))
+        except KVError:
+            await channel.unary(methods.ROLE_DELETE, pb.AuthRoleDeleteRequest(role=name))
+            raise
+
     async def _complete_role(self) -> None:
         channel, name = self.channel, self.name
-        with suppress(RoleExistsError):
-            await channel.unary(methods.ROLE_ADD, pb.AuthRoleAddRequest(name=name))
-        earlier = {(perm.key, perm.range_end): perm.permType for perm in await self._permissions_of(name)}
+        if name not in await roles_of(channel, name):
+            await self._create_role()
+        held = await permissions_of(channel, name)
+        earlier = {(perm.key, perm.range_end): perm.permType for perm in held if perm != MARK}
         for grant in self.grants:
             had = earlier.pop(grant.keys, None)
             if had not in (grant.kind, Permission.READWRITE):
@@ -127,7 +136,6 @@ class NewUser:
                 await channel.unary(methods.ROLE_GRANT_PERMISSION, request)
             if had not in (None, grant.kind) and grant.kind == Permission.READ:
                 earlier[grant.keys] = Permission.WRITE
-        await channel.unary(methods.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=name, role=name))
         self.report(f"Granted {name} the role {name}, with these prefixes:")
         for line in grant_lines(self.grants):
             self.report(line)
@@ -136,15 +144,12 @@ class NewUser:
             self.report(f"The role keeps its other permissions: {', '.join(kept)}")
 
     async def _warn_of_other_access(self) -> None:
-        """Report the user's other roles, other roles with access to the team's keys, and disabled authentication."""
-        if roles := [role for role in await self._roles_of(self.name) if role != self.name]:
+        """Report the user's other roles, and other roles with access to the team's keys."""
+        if roles := [role for role in await roles_of(self.channel, self.name) if role != self.name]:
             self.report(f"The user keeps its other roles: {', '.join(roles)}")
         for role in (await self.channel.unary(methods.ROLE_LIST, pb.AuthRoleListRequest())).roles:
             if role not in (self.name, ROOT):
-                permissions = await self._permissions_of(role)
+                permissions = await permissions_of(self.channel, role)
                 shared = [printable(own.prefix) for own in self.grants if any(map(own.conflicts_with, permissions))]
                 if shared:
                     self.report(f"Warning: the role {role} also has access to keys in {', '.join(shared)}")
-        if not (await self.channel.unary(methods.AUTH_STATUS, pb.AuthStatusRequest())).enabled:
-            effect = "workloads have no access" if self.name.startswith(SCHEME) else "every client has full access"
-            self.report(f"Warning: authentication is disabled, so {effect} until `tkv auth enable`.")

@@ -1,11 +1,13 @@
 """Has the cluster issue invitations."""
 
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 from twistedkv.config.addresses import is_local
 from twistedkv.config.urls import parse_url
+from twistedkv.errors import KVError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb import methods
 
@@ -26,6 +28,23 @@ async def issue_invitation(channel: Channel, request: pb.InviteRequest) -> pb.In
     if channel.verifies:  # Without verification, the members' certificates may not be valid for the proxy's address.
         invitation.proxies.extend(proxies_among(channel.known_endpoints, invitation.endpoints))
     return invitation
+
+
+async def valid_for(channel: Channel, user: str, *, is_invited: bool = False) -> list[pb.Issued]:
+    """The valid certificates and unused invitations of a user; none if the cluster does not list them for the caller.
+
+    Args:
+        is_invited: omit certificates that no listed invitation has produced, because they may not identify a user.
+    """
+    try:
+        issued = (await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())).issued
+    except KVError:
+        return []
+    now_s, uses = datetime.now(UTC).timestamp(), (pb.Issued.CLIENT, pb.Issued.USER_INVITATION)
+    own = [each for each in issued if each.name == user and each.use in uses and not each.member]
+    valid = [each for each in own if not (each.is_revoked or each.redeemed_by) and each.expires > now_s]
+    keys = {each.redeemed_by or each.key for each in own if each.use == pb.Issued.USER_INVITATION}
+    return [each for each in valid if each.key in keys or not is_invited]
 
 
 def proxies_among(used: Sequence[Endpoint], advertised: Sequence[str]) -> list[str]:

@@ -171,9 +171,10 @@ async def invite_user(
     If the user does not exist and is not root, it is created without a password. Create one invitation for each
     machine.
 
-    With --prefix or --service, the user gets a role of the same name, and the command lists its permissions. A prefix
-    covers settings, locks and elections whose names start with it, and the rolling restarts of `tkv run`. A / is
-    appended to a prefix that ends in a letter or digit. With either option, the user can also find all services.
+    With --prefix or --service, which require authentication to be enabled, the user gets a new role of the same name,
+    and the command lists its permissions. A prefix covers settings, locks and elections whose names start with it, and
+    the rolling restarts of `tkv run`. A / is appended to a prefix that ends in a letter or digit. With either option,
+    the user can also find all services.
 
     Permissions are only added, so you can run the command again to add a prefix, or after a failure.
     """

@@ -2,20 +2,24 @@
 
 import sys
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import click
 
+from twistedkv.admin.users.invitations import valid_for
 from twistedkv.cli.admin.invitations import invite_user, new_user, prefixes_option, services_option
 from twistedkv.cli.arguments import exact_arguments, from_key_option, prefix_option, warn_of_ignored
 from twistedkv.cli.command import Group
-from twistedkv.cli.encoding import permission_bytes, typed_bytes, typed_text
+from twistedkv.cli.connections.target import password_in
+from twistedkv.cli.encoding import permission_bytes, typed_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.kv.prefixes import warn_of_later_keys
 from twistedkv.cli.output import Fields, Line, UnquotedText, header_fields, quoted, show, show_confirmation, write_lines
 from twistedkv.cli.session import ask, connected, run_connected
 from twistedkv.client import methods
-from twistedkv.errors import RoleNotFoundError, RootRoleNotGrantedError
+from twistedkv.errors import RoleExistsError, RoleNotFoundError, RootRoleNotGrantedError, RootUserNotFoundError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission, UserAddOptions
 from twistedkv.pb.keys import FROM_KEY, prefix_end
@@ -36,7 +40,9 @@ def auth() -> None:
 @exact_arguments("", "auth enable command does not accept any arguments")
 @connected
 async def enable(channel: Channel) -> None:
-    """Enable authentication. The user root must exist, and is granted the role root.
+    """Enable authentication. The user root must exist or be invited, and is granted the role root.
+
+    If root is only invited, it is created without a password.
 
     \b
     Example:
@@ -49,8 +55,14 @@ async def enable(channel: Channel) -> None:
     warning = await v2_warning(channel)
     try:
         await channel.unary(methods.AUTH_ENABLE, pb.AuthEnableRequest())
-    except RootRoleNotGrantedError:
-        await channel.unary(methods.ROLE_ADD, pb.AuthRoleAddRequest(name=ROOT))
+    except (RootUserNotFoundError, RootRoleNotGrantedError) as error:
+        if isinstance(error, RootUserNotFoundError):
+            if not await valid_for(channel, ROOT, is_invited=True):
+                raise
+            options = UserAddOptions(no_password=True)
+            await channel.unary(methods.USER_ADD, pb.AuthUserAddRequest(name=ROOT, options=options))
+        with suppress(RoleExistsError):
+            await channel.unary(methods.ROLE_ADD, pb.AuthRoleAddRequest(name=ROOT))
         await channel.unary(methods.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
         await channel.unary(methods.AUTH_ENABLE, pb.AuthEnableRequest())
     click.echo("Authentication Enabled")
@@ -90,14 +102,14 @@ _interactive_option = click.option(
 @user.command("add")
 @exact_arguments("NAME[:PASSWORD]", "user add command requires user name as its argument")
 @_interactive_option
-@click.option("--new-user-password", default="", metavar="TEXT", help="Password of the new user.")
+@click.option("--new-user-password", metavar="TEXT", help="Password of the new user.")
 @click.option("--no-password", is_flag=True, help="Require a client certificate with this common name or SPIFFE ID.")
 @prefixes_option
 @services_option
 def add_user(
     name: str,
     interactive: bool,
-    new_user_password: str,
+    new_user_password: str | None,
     no_password: bool,
     prefixes: Sequence[str],
     services: Sequence[str],
@@ -112,40 +124,39 @@ def add_user(
       tkv user add alice
       tkv user add spiffe://example.org/ns/shop/sa/web --no-password --prefix teams/shop/ --service shop
     """
+    if no_password and new_user_password is not None:
+        raise CommandError("--no-password and --new-user-password are mutually exclusive", ExitStatus.BAD_ARGUMENTS)
+    if name.lower().startswith(SCHEME) and new_user_password is None:
+        if not no_password:  # The name would end at its colon, and the rest of the ID would be the password.
+            raise CommandError("a SPIFFE ID requires --no-password", ExitStatus.BAD_ARGUMENTS)
+        with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
+            check_id(name)
     if prefixes or services:
         if not no_password:
             raise CommandError("--prefix and --service require --no-password", ExitStatus.BAD_ARGUMENTS)
-        if name.lower().startswith(SCHEME):
-            with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
-                check_id(name)
         run_connected(lambda channel: new_user(channel, name, prefixes, services).complete())
         show(None, [], {"user": name})
         return
-    if name.startswith(SCHEME) and not (no_password or new_user_password):
-        click.echo("Warning: the name ends at its first colon; for a SPIFFE ID, add --no-password", err=True)
-    elif name.lower().startswith(SCHEME):
-        try:
-            check_id(name)
-        except ValueError as error:  # A common name may still be this text.
-            click.echo(f"Warning: {error}", err=True)
-    password = new_user_password
-    if no_password:
-        password = ""
-    elif not password:
-        name, colon, password = name.partition(":")
-        if not colon:
-            password = _read_new_password(name, interactive)
-        elif not name:
+    if new_user_password is None and not no_password and ":" in name:
+        name, _, new_user_password = name.partition(":")
+        if not name:
             raise CommandError("empty user name is not allowed", ExitStatus.BAD_ARGUMENTS)
+    password = "" if no_password else _new_password(name, interactive, new_user_password)
     request = pb.AuthUserAddRequest(name=name, password=password, options=UserAddOptions(no_password=no_password))
     show_confirmation(ask(methods.USER_ADD, request), f"User {name} created")
 
 
 @user.command("delete", example="user delete alice")
 @exact_arguments("NAME", "user delete command requires user name as its argument")
-def delete_user(name: str) -> None:
-    """Delete a user, and revoke its certificates and invitations."""
-    show_confirmation(ask(methods.USER_DELETE, pb.AuthUserDeleteRequest(name=name)), f"User {name} deleted")
+@connected
+async def delete_user(channel: Channel, name: str) -> None:
+    """Delete a user, and revoke its certificates and invitations.
+
+    The role that --prefix or --service has created for the user is deleted too, unless other users have it.
+    """
+    from twistedkv.admin.users import roles  # slow to import
+
+    show_confirmation(await roles.delete_user(channel, pb.AuthUserDeleteRequest(name=name)), f"User {name} deleted")
 
 
 @user.command("get", example="user get alice --detail")
@@ -213,12 +224,8 @@ def _user_lines(users: Mapping[str, Mapping[str, pb.AuthRoleGetResponse]]) -> It
 @exact_arguments("NAME", "user passwd command requires user name as its argument")
 @_interactive_option
 def change_password(name: str, interactive: bool) -> None:
-    """Change the password of a user.
-
-    As in etcd, this has no effect on a user who was created without a password, such as root after `tkv setup`. Use
-    `tkv user invite` for such a user.
-    """
-    request = pb.AuthUserChangePasswordRequest(name=name, password=_read_new_password(name, interactive))
+    """Change the password of a user. A user who was created without a password cannot get one."""
+    request = pb.AuthUserChangePasswordRequest(name=name, password=_new_password(name, interactive))
     show_confirmation(ask(methods.USER_CHANGE_PASSWORD, request), "Password updated")
 
 
@@ -242,24 +249,23 @@ def revoke_role(name: str, role: str) -> None:
     )
 
 
-def _read_new_password(name: str, interactive: bool) -> str:
-    """Prompt for a password twice, or read it from standard input."""
-    if not interactive:
-        words = typed_text(sys.stdin.buffer.readline()).split()
-        if len(words) > 1:
-            click.echo(
-                "Warning: the password ends at its first space; type it at the prompt to keep the rest", err=True
-            )
-        return words[0] if words else ""
-    if not sys.stdin.isatty():
+def _new_password(name: str, interactive: bool, given: str | None = None) -> str:
+    """Return the given password, or else prompt for one twice, or read it from standard input. It is never empty."""
+    ask_for = partial(click.prompt, default="", show_default=False, hide_input=True)
+    if given is not None:
+        password = given
+    elif not interactive:
+        password = password_in(sys.stdin.buffer.readline())
+    elif not sys.stdin.isatty():
         hint = "standard input is not a terminal; use --interactive=false to read the password from it"
         raise CommandError(f"failed to ask password: {hint}", ExitStatus.BAD_ARGUMENTS)
-    password: str = click.prompt(f"Password of {name}", default="", show_default=False, hide_input=True)
+    else:
+        password = ask_for(f"Password of {name}")
+        if password and password != ask_for(f"Type password of {name} again for confirmation"):
+            raise CommandError("given passwords are different", ExitStatus.BAD_ARGUMENTS)
     if not password:
-        raise CommandError("empty password", ExitStatus.BAD_ARGUMENTS)
-    text = f"Type password of {name} again for confirmation"
-    if password != click.prompt(text, default="", show_default=False, hide_input=True):
-        raise CommandError("given passwords are different", ExitStatus.BAD_ARGUMENTS)
+        hint = "if it comes from a variable, set that; a user who has only a certificate needs `user add --no-password`"
+        raise CommandError("empty password", ExitStatus.BAD_ARGUMENTS, hint)
     return password
 
 
@@ -304,7 +310,13 @@ def list_roles() -> None:
 @prefix_option
 @from_key_option
 def grant_permission(arguments: tuple[str, ...], prefix: bool, from_key: bool) -> None:
-    """Grant a permission for KEY, or the range from KEY up to but not including END."""
+    """Grant a permission for KEY, or the range from KEY up to but not including END.
+
+    It replaces the role's permission for the same keys. Permissions add up, so the command fails for read or write if
+    the role has readwrite for a wider range.
+    """
+    from twistedkv.admin.users import roles  # slow to import
+
     if len(arguments) < 3:
         raise CommandError(
             "role grant command requires role name, permission type, and key [endkey] as its argument",
@@ -317,7 +329,7 @@ def grant_permission(arguments: tuple[str, ...], prefix: bool, from_key: bool) -
         raise CommandError(f"invalid permission type: {kind}", ExitStatus.BAD_ARGUMENTS) from None
     permission.key, permission.range_end = _permission_range(keys, prefix, from_key)
     request = pb.AuthRoleGrantPermissionRequest(name=name, perm=permission)
-    show_confirmation(ask(methods.ROLE_GRANT_PERMISSION, request), f"Role {name} updated")
+    show_confirmation(run_connected(lambda channel: roles.grant_permission(channel, request)), f"Role {name} updated")
     if prefix:
         warn_of_later_keys(permission.key)
 

@@ -7,6 +7,7 @@ from twistedkv.cli import session
 from twistedkv.cli.admin import users
 from twistedkv.cli.keyspace import mirror, transfer
 from twistedkv.cli.kv import keys
+from twistedkv.pb.rpc_pb2 import AuthRoleGrantPermissionResponse
 
 
 class PrefixTests(ChangeCase):
@@ -52,7 +53,9 @@ class PrefixTests(ChangeCase):
 
     def test_later_keys(self) -> None:
         """A permission gets the warning before there are any keys."""
-        self.patch(users, "ask", lambda method, request: method.response())  # this member has no Auth service
+        self.patch(
+            users, "run_connected", lambda work: AuthRoleGrantPermissionResponse()
+        )  # this member has no Auth service
         for prefix in ("shop", "shop/", "café", "shop:", ""):
             said = self.run_command("role", "grant-permission", "r", "read", "--prefix", prefix).stderr
             self.assertEqual(f'"{prefix}/"' in said, prefix in ("shop", "café"), prefix)

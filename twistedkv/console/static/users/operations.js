@@ -34,8 +34,8 @@ function NewUserFields() {
       <input name="prefixes" spellcheck=${false} autocomplete="off" placeholder="such as teams/shop/" /></label>
     <label>Services to register
       <input name="services" spellcheck=${false} autocomplete="off" placeholder="such as shop, shop-admin" /></label>
-    <p class="muted">Both are optional lists, separated by commas. With either, the user gets a role of the same name,
-      and can also find all services.</p>
+    <p class="muted">Both are optional lists, separated by commas, and require authentication to be enabled. With
+      either, the user gets a role of the same name, and can also find all services.</p>
     <label>Logs in with<select name="login" value=${login} onChange=${withValue(setLogin)}>
       <option value="invitation" disabled=${session.hasPassword}>an invitation, which provides a certificate</option>
       <option value="password">a password</option>
@@ -103,8 +103,7 @@ export function changePassword(name, you) {
   return confirm({
     title: `New password for ${name}`,
     content: html`
-      <p>Programs that log in as ${name} need the new password from then on. A user that was created without a
-        password cannot be given one.</p>
+      <p>Programs that log in as ${name} need the new password from then on.</p>
       ${name === you && html`<p>You are ${name}, so ${nextStep} afterwards.</p>`}
       <${PasswordFields} />
     `,
@@ -120,7 +119,8 @@ export function changePassword(name, you) {
 export function deleteUser(name) {
   return confirm({
     title: `Delete the user ${name}?`,
-    content: html`<p>Programs that log in as ${name} will be rejected. No keys are deleted.</p>`,
+    content: html`<p>Programs that log in as ${name} will be rejected. A role that was created with this user is
+      deleted too, unless others have it. No keys are deleted.</p>`,
     action: "Delete",
     dangerous: true,
     act: () => call("auth/user/delete", { name }),
