@@ -29,7 +29,8 @@ class EncryptionCase(ServerCase):
         client = self.client(member)
         for request in (
             pb.PutRequest(key=name.encode(), value=MARKER),
-            pb.AuthUserAddRequest(name=name, hashedPassword=b64encode(HASH).decode()),
+            pb.AuthUserAddRequest(name=name, password="first"),  # Only a change of the password stores a given hash.
+            pb.AuthUserChangePasswordRequest(name=name, hashedPassword=b64encode(HASH).decode()),
         ):
             self.assertEqual(client.call(request).code, 0)
 
