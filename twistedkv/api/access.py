@@ -136,7 +136,7 @@ class AccessControl:
 
     def is_early(self, token: str) -> bool:
         """Whether another member has issued this token, and this one has not applied the login yet."""
-        return self.tokens.login_index(token.removeprefix("Bearer ")) > self.applier.applied_index
+        return self.tokens.login_index(token.removeprefix("Bearer "), self.applier) > self.applier.applied_index
 
     def is_revoked(self, peer: CallPeer) -> bool:
         """Whether the key of a client's certificate is revoked.
@@ -155,7 +155,9 @@ class AccessControl:
                 raise
             if call.method.kind.has_request_stream:
                 call.pause()  # Until the handler runs, nothing would receive the requests.
-            self.early_calls.add(call, self.tokens.login_index(token), partial(self._retry, handler, call))
+            self.early_calls.add(
+                call, self.tokens.login_index(token, self.applier), partial(self._retry, handler, call)
+            )
             return
         handler(call)
 

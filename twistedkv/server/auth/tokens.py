@@ -56,8 +56,8 @@ class TokenProvider(Protocol):
     def owner(self, token: str, state: Applier) -> Caller | None:
         """Return the user of a token; None if it is invalid."""
 
-    def login_index(self, token: str) -> int:
-        """Return the index of the log entry of a token's login; 0 if the token names none."""
+    def login_index(self, token: str, state: Applier) -> int:
+        """Return the index of the log entry of a token's login; 0 if no entry can make the token valid."""
 
     def forget(self, user: str) -> None:
         """Invalidate the tokens of ``user``."""
@@ -117,7 +117,7 @@ class SimpleTokens:
             login.caller = Caller(login.caller.user, state.auth.revision)
         return login.caller
 
-    def login_index(self, token: str) -> int:
+    def login_index(self, token: str, state: Applier) -> int:
         return _index_of(token)
 
     def forget(self, user: str) -> None:
@@ -162,18 +162,16 @@ class SignedTokens:
         return jwt.encode(claims | {_LOGIN: login}, self.signing_key, self.method)
 
     def owner(self, token: str, state: Applier) -> Caller | None:
-        claims = self._claims(token)
+        claims = self._claims(token, state)
         user, claimed = claims.get("username"), claims.get("revision")
         if not isinstance(user, str) or not isinstance(claimed, (int, float)) or claimed < 0:
             return None
-        if login := claims.get(_LOGIN):
-            is_restored = login["series"] and state.series and login["series"] != state.series
-            if is_restored or login["password_id"] != _password_id(user, state):
-                return None
+        if _LOGIN in claims and claims[_LOGIN]["password_id"] != _password_id(user, state):
+            return None
         return Caller(user, int(claimed))
 
-    def login_index(self, token: str) -> int:
-        login = self._claims(token).get(_LOGIN)
+    def login_index(self, token: str, state: Applier) -> int:
+        login = self._claims(token, state).get(_LOGIN)
         return _index_of(login["token"]) if login else 0
 
     def forget(self, user: str) -> None:
@@ -182,14 +180,16 @@ class SignedTokens:
     def clear(self) -> None:
         """Does nothing: the auth revision has risen, which makes the tokens invalid for keys."""
 
-    def _claims(self, token: str) -> dict[str, Any]:
-        """The claims of a token; none if it has expired or its signature is wrong."""
+    def _claims(self, token: str, state: Applier) -> dict[str, Any]:
+        """The claims of a token; none if it has expired, is from before a restore, or has a wrong signature."""
         import jwt
 
         try:
-            return jwt.decode(token, self.verifying_key, [self.method], {"verify_aud": False, "verify_sub": False})
+            claims = jwt.decode(token, self.verifying_key, [self.method], {"verify_aud": False, "verify_sub": False})
         except jwt.PyJWTError:
             return {}
+        series = claims.get(_LOGIN, {}).get("series")
+        return {} if series and state.series and series != state.series else claims
 
 
 def _password_id(name: str, state: Applier) -> str:

@@ -140,6 +140,8 @@ class SignedTokensTests(SynchronousTestCase):
         self.assertEqual(tokens.owner(token, at(5)), Caller("alice", 9))
         for state in (at(5, b"second"), at(5, None), at(5, series="b"), at(9, series="b"), at(5, b"second", "")):
             self.assertIsNone(tokens.owner(token, state))
+        # A member that lags waits for the login, but a restored one refuses the token at once.
+        self.assertEqual([tokens.login_index(token, at(5, b"former", series)) for series in "ab"], [5, 0])
 
     def test_a_token_outlives_the_beginning_of_the_first_series(self):
         (self.directory / "secret").write_bytes(b"s" * 64)
@@ -151,7 +153,7 @@ class SignedTokensTests(SynchronousTestCase):
         (self.directory / "secret").write_bytes(b"s" * 64)
         tokens = self.open("jwt,sign-method=HS256,priv-key=DIR/secret")
         token = jwt.encode({"username": "alice", "revision": 1000}, b"s" * 64, "HS256")
-        self.assertEqual((tokens.owner(token, at(9)), tokens.login_index(token)), (Caller("alice", 1000), 0))
+        self.assertEqual((tokens.owner(token, at(9)), tokens.login_index(token, at(9))), (Caller("alice", 1000), 0))
 
     def test_options(self) -> None:
         """Each invalid option has an error message of one line."""
