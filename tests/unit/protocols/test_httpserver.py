@@ -552,6 +552,7 @@ class AccessTests(SynchronousTestCase):
             (local, "[::1]:2379", [browser], 200),
             (local, "alias:2379", [], 200),
             (local, "kv.example", [browser, "Sec-Fetch-Site: same-origin"], 200),
+            (local, "kv.example", [browser, "Origin: https://kv.example"], 200),
             (AccessRules(hosts=frozenset(["alias"]), is_plain_local=True), "alias:2379", [browser], 200),
             (AccessRules(), "kv.example:2379", [browser], 200),
         ):

@@ -12,6 +12,7 @@ import posixpath
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, NamedTuple, Protocol
 from urllib.parse import parse_qs, quote, unquote_to_bytes
 
@@ -93,10 +94,11 @@ class AccessRules:
         return None if name in self.hosts else error_text(421, _UNKNOWN_HOST.format(go_quote(name.encode("latin-1"))))
 
     def _may_be_rebound(self, head: RequestHead) -> bool:
-        # A browser sends Sec-Fetch-Site to a name only over TLS, which a proxy has then ended.
-        if not self.is_plain_local or field_of(head.fields, "sec-fetch-site"):
+        field = partial(field_of, head.fields)
+        # A proxy may have ended TLS, without which a browser sends no Sec-Fetch-Site to a name.
+        if not self.is_plain_local or field("sec-fetch-site") or field("origin").startswith("https://"):
             return False
-        return may_be_rebound(head.host, field_of(head.fields, "user-agent"), field_of(head.fields, "accept-language"))
+        return may_be_rebound(head.host, field("user-agent"), field("accept-language"))
 
     def cors(self, head: RequestHead) -> HeaderFields:
         """The CORS header fields of the response; NO_FIELDS unless the request's origin is allowed."""
