@@ -11,10 +11,12 @@ from typing import Final, Literal, NamedTuple
 
 # The words that make a key a secret, however they are joined to it: "apikey", "tls/key", "ssh_keys".
 _KINDS: Final = (
-    "api|access|account|private|secret|signing|encryption|master|license|auth|hmac|jwt|ssh|tls|ssl|aws|stripe"
+    "api|access|account|private|priv|secret|signing|encryption|master|license|auth|hmac|jwt|ssh|tls|ssl|aws|stripe"
 )
 # These are often run together with a short word for a secret: "dbpass", "rootpw", "bottoken".
-_OWNERS: Final = "db|pg|sql|mysql|redis|smtp|mail|ftp|root|admin|user|bind|key|store|refresh|session|bot|github"
+_OWNERS: Final = (
+    "db|pg|sql|mysql|redis|smtp|mail|ftp|root|admin|user|bind|key|store|refresh|session|bot|github|slack|vault"
+)
 # No list has all vendors, so any other "x_key" is a secret too, unless it is a term of data models or an example.
 _TERMS: Final = (
     "sort|primary|foreign|partition|shard|sharding|range|row|index|unique|composite|lookup|cache|routing|group|"
@@ -79,8 +81,8 @@ def _replace(pattern: str, replacement: str) -> _Step:
 _SPELLING: Final = (*map(_replace, "\uff1a\uff1d\u3000\xa0\u202f”İ", ':=   "I'), _replace("[\u0300-\u036f]", ""))
 _SECRET_WORD: Final = _find(
     rf"passw(or)?d|pass(phrase|code)|secret|credential|(api|access|private|signing|encryption)[-_. ]?key|\.key$"
-    rf"|(^|[^a-z])(({_KINDS}|{_OWNERS})?(pass|ps?wd?s?|tokens?)|dsns?|connection[-_. ]?strings?"
-    rf"|({_KINDS})[-_. /]?keys?)([^a-z]|$)"
+    rf"|(^|[^a-z])(({_KINDS}|{_OWNERS})?(pass|ps?wd?s?|tokens?)|dsns?|creds|psk|id_(rsa|ed25519)$"
+    rf"|connection[-_. ]?strings?|({_KINDS})[-_. /]?keys?)([^a-z]|$)"
 )
 _NAME_STEPS: Final = (
     *_SPELLING,

@@ -44,6 +44,7 @@ SECRET_NAMES: Final = (
     *("DB_PASSWORD_MS", "API_KEY_POLICY"),
     *(f"db/{word}" for word in _SPELLINGS),
     *("db/pw", "DB_PW", "dbPw", "DBPw", "db/pw2", "db2pw", "db/pws", "pw/alice", "db/pwds", "db/pswd", "door/passcode"),
+    *("app/creds", "app/privkey", "ssh/id_rsa", "wifi/psk", "slacktoken", "vaulttoken"),
     *("DBPass", "APIToken", "CSRFTokens", "GPGKey", "s3Key", "mailgun_key2", "AMapKey", "seCret", "db toKen"),
     *("dbpassword", "PGPASSWORD", "clientsecret", "secretkey", "secretaccesskey", "secret2", "dbpass", "rootpw"),
     *("authtoken", "awscredentials", "secretary/password", "secretary_key", "secretarypass", "cle_secrete"),
