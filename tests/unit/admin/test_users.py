@@ -241,6 +241,12 @@ class PermissionTests(UsersCase):
         self.successResultOf(self.grant(READ, b"a/", b"a0"))
         self.assertEqual((self.permissions("ci"), self.revision()), ([(b"a/", READ)], before + 1))
 
+    def test_script_of_grants_can_be_repeated(self):
+        self.add_role("ci", {b"a/1/": READ, b"a/": READWRITE})
+        before = self.permissions("ci")
+        self.successResultOf(self.grant(READ, b"a/1/", b"a/10"))
+        self.assertEqual(self.permissions("ci"), before)
+
     def test_within_a_wider_permission(self):
         """A grant that cannot take the access away is refused. One that adds access is not."""
         self.add_role("ci", {b"a/": READWRITE, b"b/": WRITE, b"b/1/": READWRITE})

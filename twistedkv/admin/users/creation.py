@@ -68,7 +68,7 @@ class NewUser:
             raise RPCError(
                 Code.FAILED_PRECONDITION,
                 f"authentication is disabled, so {name} could read and delete all keys; first run "
-                "`tkv user invite root`, log in with that invitation, and run `tkv auth enable`",
+                "`tkv user add root` or `tkv user invite root`, and then `tkv auth enable`",
             )
         if name not in (await channel.unary(methods.ROLE_LIST, pb.AuthRoleListRequest())).roles:
             return
@@ -77,7 +77,7 @@ class NewUser:
             raise RPCError(
                 Code.FAILED_PRECONDITION,
                 f"the role {name} exists already, and belongs to {', '.join(holders) or 'no user'}; choose another "
-                f"name, run `tkv role delete {name}`, or first add the user {name} and grant it that role",
+                f"name, run `tkv role delete {name}`, or first grant that role to a user {name}",
             )
         if others := ", ".join(user for user in holders if user != name):
             self.report(f"The role {name} also applies to {others}.")

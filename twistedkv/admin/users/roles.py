@@ -56,7 +56,8 @@ async def grant_permission(
     takes_away = any(perm.permType != new.permType for perm in same)
     others = (perm for perm in earlier if perm not in same and perm.permType != new.permType)
     kept = KeySet((perm.key, perm.range_end) for perm in others if takes_away or perm.permType == Permission.READWRITE)
-    if new.permType != Permission.READWRITE and kept.covers(new.key, new.range_end):
+    is_repeated = bool(same) and not takes_away
+    if new.permType != Permission.READWRITE and not is_repeated and kept.covers(new.key, new.range_end):
         raise RPCError(
             Code.FAILED_PRECONDITION,
             f"the role {role} could still {'write' if new.permType == Permission.READ else 'read'} these keys, because "

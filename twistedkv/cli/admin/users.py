@@ -29,6 +29,10 @@ if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
 
 ROOT: Final = "root"  # This role has all permissions.
+_ROOT_CREATED: Final = (
+    "Created the user root without a password. If you have not yet, log in with its invitation, which expires after an "
+    "hour. After that, see tkv help troubleshooting root password"
+)
 
 
 @click.group(cls=Group)
@@ -61,6 +65,7 @@ async def enable(channel: Channel) -> None:
                 raise
             options = UserAddOptions(no_password=True)
             await channel.unary(methods.USER_ADD, pb.AuthUserAddRequest(name=ROOT, options=options))
+            click.echo(_ROOT_CREATED, err=True)
         with suppress(RoleExistsError):
             await channel.unary(methods.ROLE_ADD, pb.AuthRoleAddRequest(name=ROOT))
         await channel.unary(methods.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
