@@ -28,7 +28,8 @@ class SetupPageTests(DocumentationCase):
     def section(self, anchor: str) -> str:
         """A section of the guide, with the address of this test's database server."""
         (found,) = find_sections("databases", [anchor])
-        return re.sub(r"@db\.example\.com/(\w+)", rf"@/\1?{urlencode({'host': self.database.directory})}", found.text)
+        socket = urlencode({"host": self.database.directory})  # A socket has no TLS, so the CA is left out.
+        return re.sub(r"@db\.example\.com/(\w+)(\?sslrootcert=db-ca\.crt)?", rf"@/\1?{socket}", found.text)
 
     def test_switch(self) -> None:
         """A key moves from SQLite to PostgreSQL, and a dump is restored."""
