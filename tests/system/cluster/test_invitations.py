@@ -575,7 +575,7 @@ class ClientTests(_Case):
             "health": lambda: self.tkv("endpoint", "health"),
             "curl": lambda: self.tkv("curl", "--fail", "/kv/k"),
             "timer": lambda: self.tkv("certs", "renew"),
-            "snapshot": lambda: self.tkv("snapshot", "save", "backup"),
+            "snapshot": lambda: self.tkv("snapshot", "save", "backup", "--encryption-key-file="),
         }.items():
             old = self.age(files)
             use()

@@ -45,7 +45,7 @@ def v2_server(kind: type[ServerProcess]) -> ServerProcess:
 @cache
 def v2_pair() -> ServerPair:
     """Return both servers with the v2 API."""
-    etcd, twistedkv = start_shared(EtcdProcess, TwistedkvProcess)
+    etcd, twistedkv = start_shared(EtcdProcess, TwistedkvProcess, options=["--cors=*"])  # It is etcd's default.
     return ServerPair(etcd, twistedkv, (v2_index(etcd), v2_index(twistedkv)))
 
 
