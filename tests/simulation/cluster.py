@@ -15,7 +15,13 @@ from twistedkv.config.memory import UNLIMITED
 from twistedkv.config.options import Config
 from twistedkv.config.urls import InitialCluster, parse_url
 from twistedkv.raft.messages import HardState
-from twistedkv.server.bootstrap.plan import BootstrapError, BootstrapPlan, new_cluster
+from twistedkv.server.bootstrap.plan import (
+    BootstrapError,
+    BootstrapPlan,
+    RunningCluster,
+    check_not_started,
+    new_cluster,
+)
 from twistedkv.state.cluster.members import MemberInfo
 
 ELECTION_S = 0.5
@@ -67,6 +73,9 @@ class SimulatedCluster:
     def founding_of(self, machine: Machine) -> BootstrapPlan:
         """What a member without a log learns from its options, or from the other members."""
         self.add_machines()
+        answering = [each.member for each in self.machines.values() if each.member is not None]
+        known = [RunningCluster(self.cluster_id, each.cluster.membership.listed()) for each in answering]
+        check_not_started(machine.member_id, known)
         if machine.member_id in self._foundings:
             return self._foundings[machine.member_id]
         members = self._world.truth.membership.members

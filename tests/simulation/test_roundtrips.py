@@ -304,7 +304,8 @@ class RoundTripTests(DistantCase):
     def test_concurrent_puts_wait_for_one_disk_only(self):
         """That is for half of the sync in progress, on average, and then for their own.
 
-        A follower waits for the later of two disks, its own and the leader's. That median is 1 + √0.5 syncs.
+        A follower waits for the later of two disks, its own and the leader's. The durations of syncs vary, so that
+        median is 1.7 to 1.9 syncs, depending on the seed. One disk after the other would take about 2.7.
         """
         sync_s, syncs = 0.02, {}
 
@@ -323,7 +324,7 @@ class RoundTripTests(DistantCase):
                     syncs[role] = (median(await all_of(puts)) - ROUND_TRIP_S) / sync_s
 
         self.play(scenario)
-        for role, limit in (("leader", 1.6), ("follower", 1.8)):
+        for role, limit in (("leader", 1.6), ("follower", 2.0)):
             self.assertTrue(1 < syncs[role] < limit, (role, syncs[role]))
 
     @slow

@@ -154,6 +154,12 @@ class World:
         """A member has accepted a snapshot that the network has damaged."""
         self.violate(Violation(f"{target:x} has taken a snapshot that was damaged on its way"))
 
+    def history_refused(self, member_id: int, refusal: str) -> None:
+        """A member has refused another one. That is wrong, however far they are apart, unless a disk was lost."""
+        self.note("history refused", member_id, refusal)
+        if not self.counts["disk lost"]:
+            self.violate(Violation(f"{member_id:x} refuses a member that has its data: {refusal}"))
+
     def installing(self, member_id: int) -> None:
         """A process has started to install a snapshot. Kills some of them during the installation."""
         machine = self.machines[member_id]

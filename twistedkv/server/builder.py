@@ -24,6 +24,7 @@ from twistedkv.server.core.applyqueue import ApplyQueue
 from twistedkv.server.core.clients import ClientActivity
 from twistedkv.server.core.events import MemberEvents
 from twistedkv.server.core.forwarded import ForwardedProposals
+from twistedkv.server.core.histories import MemberHistories
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.lifecycle import Lifecycle
@@ -328,6 +329,7 @@ def _build_cluster(
         wal.writer.ownership,
         storage.keyring,
         host.config.election_timeout_ms,
+        MemberHistories(storage.member_id, storage.history, storage.loaded.meta, state.database, lifecycle.halt),
     )
     peers = host.connect(replication)
     wal.compactor.followers = LaggingFollowers(

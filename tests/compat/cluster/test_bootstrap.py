@@ -56,11 +56,14 @@ class BesideEtcdTests(ServerCase, TestCase):
         _, second = self.servers
         second.kill9()
         error = yield self.assertFailure(self.found("m2", second.peer_url, self.together, "new"), BootstrapError)
-        self.assertEqual(str(error), f"member {self.ids['m2']:x} has already been bootstrapped")
+        words = f"member {self.ids['m2']:x} has already been bootstrapped"
+        self.assertIn(words, str(error))
         anew = EtcdProcess(self.directory / "anew", name="m2", peer_tls=self.tls)
         anew.peer_port, anew.initial_cluster = second.peer_port, self.together
         result = yield deferToThread(anew.run_to_end)
-        self.assertIn(str(error), result.stderr)
+        self.assertIn(words, result.stderr)
+        error = yield self.assertFailure(self.found("m2", second.peer_url, self.together, "existing"), BootstrapError)
+        self.assertIn(words, str(error))
 
     @inlineCallbacks
     def test_new_members_reckon_etcds_ids(self) -> Any:
@@ -93,6 +96,8 @@ class BesideEtcdTests(ServerCase, TestCase):
     @inlineCallbacks
     def test_joins_without_a_majority(self) -> Any:
         """Without a majority, the cluster cannot report downgrades, but a new member can still join."""
+        url = f"https://127.0.0.1:{free_ports(1)[0]}"
+        added = yield self.ctl("member", "add", "ours", "--learner", "--peer-urls", url)
         self.servers[1].kill9()  # one of two: no majority
-        founding = yield self.found("m2", self.servers[1].peer_url, self.together, "existing")
-        self.assertEqual((founding.member_id, founding.cluster_id), (self.ids["m2"], self.cluster_id))
+        founding = yield self.found("ours", url, f"{self.together},ours={url}", "existing")
+        self.assertEqual((founding.member_id, founding.cluster_id), (added["member"]["ID"], self.cluster_id))

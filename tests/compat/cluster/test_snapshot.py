@@ -107,6 +107,12 @@ class Leader(Follower):
         )
         self.node.connect(take_snapshot=lambda _: snapshot)
 
+    def histories(self) -> str:
+        return ""
+
+    def admit(self, member_id: int, histories: str) -> str | None:
+        return None
+
     def members_json(self) -> bytes:
         return b"[" + b",".join(each.to_json() for each in self._members) + b"]\n"
 

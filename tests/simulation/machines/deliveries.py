@@ -57,6 +57,9 @@ class Ways(Protocol):
     def is_cut(self, source: int, target: int) -> bool:
         """Whether messages in this direction are lost."""
 
+    def admits(self, sender: int, port: Any) -> bool:
+        """Whether ``port`` accepts the history of a sender."""
+
     def port_of(self, member: int) -> Port | None:
         """The transport of a member; None if its process does not run."""
 
@@ -99,7 +102,7 @@ class Delivery:
         port = self._port
         assert port is not None
         message = decode_message(self._message)
-        if port.receiver.is_removed(message.sender):
+        if port.receiver.is_removed(message.sender) or not self._network.admits(message.sender, port):
             self.lost()
             return
         self._sink = port.receiver.snapshot_begin(message, self._crc32c)

@@ -1,5 +1,6 @@
 """A simulated machine with its disks, on which one member runs and restarts."""
 
+import shutil
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -44,20 +45,22 @@ class Machine:
         self.name = config.name
         self.config = config
         self.condition = Condition()
-        self.database: Database
-        if world.plan.sqlite:
-            self.database = SQLiteDatabase(lambda: self.condition.database, config.data_dir)
-        else:
-            self.database = MemoryDatabase(lambda: self.condition.database)
+        self.database = self._new_database()
         self.process: Process | None = None
         self.log: ObservedLog | None = None  # the last one that was opened, also after its process has ended
         self.log_written_s = 0.0
         self.lives = 0
         self.removed = False  # the member knows that it was removed, and does not restart
         self.was_damaged = False  # its database has really lost data
+        self.has_lost_disk = False
         self.retired = False  # permanently switched off
         self.graveyard: list[Process] = []  # prevents garbage collection of dead processes during the run
         self._wrong_bit: _WrongBit | None = None
+
+    def _new_database(self) -> Database:
+        if self.world.plan.sqlite:
+            return SQLiteDatabase(lambda: self.condition.database, self.config.data_dir)
+        return MemoryDatabase(lambda: self.condition.database)
 
     @property
     def member(self) -> Member | None:
@@ -144,6 +147,14 @@ class Machine:
         self.kill(power_cut=False)
 
     # --- faults --------------------------------------------------------------------------------------
+
+    def lose_disk(self) -> None:
+        """Cut the power, and delete all data."""
+        self.kill(power_cut=True)
+        self.world.note("disk lost", self.member_id)
+        shutil.rmtree(self.config.data_dir)
+        self.database = self._new_database()
+        self.has_lost_disk = True
 
     def cut_power_soon(self, writes: int) -> None:
         """Cut the power during one of the next writes to the log."""

@@ -56,6 +56,9 @@ class Observer(Protocol):
     def damaged_snapshot_taken(self, target: int) -> None:
         """A member has accepted a damaged snapshot."""
 
+    def history_refused(self, member_id: int, refusal: str) -> None:
+        """A member has refused another one because of its history."""
+
 
 class SimulatedNetwork:
     """All connections between processes.
@@ -83,6 +86,8 @@ class SimulatedNetwork:
         self._report_random = Random(0)
         self._has_firewalls = has_firewalls
         self._ports: dict[int, SimulatedTransport] = {}  # of running processes
+        self._last_ports: dict[int, SimulatedTransport] = {}  # also of processes that have ended
+        self._admitted: set[tuple[SimulatedTransport, SimulatedTransport]] = set()  # sender and receiver
         self._cut: dict[tuple[int, int], float] = {}  # interrupted directions, and since when
         self._open_since_s: dict[tuple[int, int], float] = {}  # last repair of each connection; smaller id first
         self._free_s: dict[tuple[int, int], float] = {}  # arrival time of the last ordered message
@@ -141,7 +146,17 @@ class SimulatedNetwork:
 
     def connect(self, port: SimulatedTransport) -> None:
         """Let the other members reach this transport."""
-        self._ports[port.me] = port
+        self._ports[port.me] = self._last_ports[port.me] = port
+
+    def admits(self, sender: int, port: SimulatedTransport) -> bool:
+        """Whether ``port`` accepts the history of a sender, which two processes compare until they are connected."""
+        source = self._last_ports[sender]
+        if source is not port and (source, port) not in self._admitted:
+            if refusal := port.receiver.admit(sender, source.receiver.histories()):
+                self.observer.history_refused(port.me, refusal)
+                return False
+            self._admitted.add((source, port))
+        return True
 
     def disconnect(self, port: SimulatedTransport) -> None:
         """Remove a transport that was stopped, or whose process has ended."""
@@ -367,7 +382,7 @@ class SimulatedTransport:
                 return
             if self.receiver.is_removed(message.sender):
                 self._tell_removed(message.sender)
-            elif message.to == self.me:
+            elif message.to == self.me and network.admits(message.sender, self):
                 if message.sender not in self._peers:
                     self.add_remote(message.sender, ())
                 network.note("deliver", self.me, message)

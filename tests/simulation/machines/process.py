@@ -18,6 +18,7 @@ from twistedkv.protocols.sockets.loopback import LoopbackTransport
 from twistedkv.raft.messages import Entry
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.bootstrap.plan import BootstrapError
+from twistedkv.server.core.histories import OtherHistoryError
 from twistedkv.server.member import Member
 from twistedkv.state.apply import LoadedState
 from twistedkv.storage.backend import BackendError
@@ -125,6 +126,8 @@ class Process:
             return True
         if isinstance(error, BackendError):
             return self.machine.database.has_failed or self.machine.was_damaged
+        if isinstance(error, BootstrapError | OtherHistoryError) and self.machine.has_lost_disk:
+            return True
         if isinstance(error, BootstrapError):
             return (
                 self.machine.config.join is not None or self.machine.member_id in self._world.truth.membership.removed

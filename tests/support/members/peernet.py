@@ -65,6 +65,7 @@ class FakeReceiver:
         self.sinks: list[SnapshotSink] = []
         self.checksums: list[int | None] = []
         self.removed_members: set[int] = set()
+        self.history = ""
         self.told_removed = 0
         self.slow_sinks = False
         self.sink_failure: Exception | None = None
@@ -96,6 +97,12 @@ class FakeReceiver:
 
     def is_removed(self, member_id: int) -> bool:
         return member_id in self.removed_members
+
+    def histories(self) -> str:
+        return self.history
+
+    def admit(self, member_id: int, histories: str) -> str | None:
+        return None if histories == self.history else "different histories"
 
     def members_json(self) -> bytes:
         return b"[]\n"

@@ -160,6 +160,12 @@ class StateFetcher:
     def is_removed(self, member_id: int) -> bool:
         return False
 
+    def histories(self) -> str:
+        return ""  # They were in the database.
+
+    def admit(self, member_id: int, histories: str) -> None:
+        """Accept every member."""
+
     def unreachable(self, member_id: int) -> None:
         self._node.report_unreachable(member_id)
 

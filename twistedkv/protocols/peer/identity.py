@@ -4,7 +4,7 @@ Source: etcd ``server/etcdserver/api/rafthttp/{util,http,stream,peer}.go``.
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -28,6 +28,7 @@ LEVEL_FIELD: Final = "X-Twistedkv-Feature-Level"  # See twistedkv.state.cluster.
 CRC_FIELD: Final = "X-Twistedkv-Crc32c"
 # The value is 1 or 0. etcd does not send this field.
 HASHES_FIELD: Final = "X-Twistedkv-Ignores-Compaction-Hashes"
+HISTORIES_FIELD: Final = "X-Twistedkv-Histories"  # See twistedkv.server.core.histories. etcd does not send it.
 # The extensions of etcd's protocol that the sender supports, separated by commas. Unlike a feature level, they are not
 # stored, so they do not prevent a rollback. etcd does not send this field.
 EXTENSIONS_FIELD: Final = "X-Twistedkv-Extensions"
@@ -62,6 +63,7 @@ class PeerIdentity:
     urls: tuple[str, ...]  # The peer URLs at which other members reach it.
     ignores_hashes: bool = False  # See PeerVersion.
     election_timeout_ms: int = 0
+    histories: Callable[[], str] = str  # Returns the value of HISTORIES_FIELD.
 
     @property
     def extensions(self) -> str:
@@ -74,6 +76,7 @@ class PeerIdentity:
             f"X-Server-From: {self.member_id:x}\r\nX-Server-Version: {self.version}\r\n"
             f"X-Min-Cluster-Version: {MIN_PEER_VERSION}\r\nX-Etcd-Cluster-ID: {self.cluster_id:x}\r\n"
             f"{LEVEL_FIELD}: {OWN_LEVEL}\r\nX-PeerURLs: {','.join(self.urls)}\r\n"
+            f"{HISTORIES_FIELD}: {self.histories()}\r\n"
         )
 
     def stream_request(self, kind: StreamKind, to: int, url: MemberURL) -> bytes:

@@ -79,7 +79,9 @@ class Peers:
         self._accepts_any_member = accepts_any_member
         self._context = PeerContext(
             reactor,
-            PeerIdentity(me, cluster_id, version, tuple(own_urls), ignores_hashes, election_timeout_ms),
+            PeerIdentity(
+                me, cluster_id, version, tuple(own_urls), ignores_hashes, election_timeout_ms, receiver.histories
+            ),
             receiver,
             observer or PeerObserver(),
             PeerDialer(reactor, client_tls),

@@ -53,6 +53,12 @@ class PeerReceiver(Protocol):
     def is_removed(self, member_id: int) -> bool:
         """Whether the member ``member_id`` was removed from the cluster."""
 
+    def histories(self) -> str:
+        """What this member announces when it connects; see :mod:`twistedkv.server.core.histories`."""
+
+    def admit(self, member_id: int, histories: str) -> str | None:
+        """Take the announcement of a member that connects. Returns why that member must be refused, if it must."""
+
     def members_json(self) -> bytes:
         """The member list for ``/members``, which joining members read."""
 

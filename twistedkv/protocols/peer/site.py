@@ -7,6 +7,7 @@ Status codes and texts are etcd's (``server/etcdserver/api/rafthttp/http.go``,
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from typing import Final, NamedTuple
 
 from twisted.internet.defer import CancelledError, Deferred
@@ -34,6 +35,7 @@ from twistedkv.protocols.peer.identity import (
     CRC_FIELD,
     EXTENSIONS_FIELD,
     HASHES_FIELD,
+    HISTORIES_FIELD,
     HOW_TO_JOIN,
     INCOMPATIBLE,
     LEASES_INTERNAL_PATH,
@@ -106,9 +108,9 @@ class PeerPortSite:
         self._snapshots = 0  # The number of snapshots that are being received.
         self._refusals: set[tuple[str, ...]] = set()  # The refusals that were already logged.
         self._handlers: dict[str, _Handler] = {
-            PIPELINE_PATH: self._take_message,
-            SNAPSHOT_PATH: self._take_snapshot,
-            STREAM_PATH: self._open_stream,
+            PIPELINE_PATH: partial(self._if_admitted, self._take_message),
+            SNAPSHOT_PATH: partial(self._if_admitted, self._take_snapshot),
+            STREAM_PATH: partial(self._if_admitted, self._open_stream),
             PROBING_PATH: self._answer_probe,
             MEMBERS_PATH: self._list_members,
             VERSION_PATH: self._tell_version,
@@ -177,6 +179,14 @@ class PeerPortSite:
         writer.respond(error_text(412, refusal))
 
     # --- Raft --------------------------------------------------------------------------------------------------------
+
+    def _if_admitted(
+        self, handler: _Handler, request: _Requests, body: bytes, peer: CallPeer, writer: ResponseWriter
+    ) -> Callable[[], None] | None:
+        """Refuse a sender with another history. :meth:`find` cannot do that, because its routes are cached."""
+        sender = parse_id(request.fields.get("x-server-from", "")) or 0
+        refusal = self.context.receiver.admit(sender, request.fields.get(HISTORIES_FIELD.lower(), ""))
+        return (self._refuse if refusal else handler)(request._replace(refusal=refusal or ""), body, peer, writer)
 
     def _note_sender(self, fields: Mapping[str, str]) -> None:
         """Make it possible to respond to a member that is not a peer yet."""

@@ -99,12 +99,6 @@ async def bootstrap_or_join(
         if config.replica:
             same = [answer for answer in answers if answer.cluster_id == plan.cluster_id]
             check_replica(plan.member_id, same, config.max_learners)
-        known = [member for answer in answers for member in answer.members]
-        if any(member.id == plan.member_id and member.client_urls for member in known):
-            _log.warn(
-                "member {member:x} was started before and has lost its log; the cluster may lose acknowledged writes",
-                member=plan.member_id,
-            )
         return plan
     if not config.discovery_srv:  # Discovery has already matched our URLs.
         check_advertised(cluster, config.name, config.initial_advertise_peer_urls)

@@ -124,8 +124,12 @@ def check_not_started(member: int, clusters: Iterable[RunningCluster]) -> None:
         BootstrapError: another member knows its client URLs.
     """
     for cluster in clusters:
-        if any(info.id == member and info.client_urls for info in cluster.members):
-            raise BootstrapError(f"member {member:x} has already been bootstrapped")
+        for info in cluster.members:
+            if info.id == member and info.client_urls:
+                raise BootstrapError(  # Scripts look for the first words, which are etcd's.
+                    f"member {member:x} has already been bootstrapped, but has no data here. Correct --data-dir, or "
+                    f"add --import-etcd if it ran etcd. If its data is lost, run `tkv member replace {member:x}`"
+                )
 
 
 # --- a running cluster -----------------------------------------------------------------------------------------------
@@ -137,7 +141,8 @@ def joined(cluster: InitialCluster, name: str, answers: Sequence[RunningCluster]
     Uses the first answer that matches the configuration, because members that lag behind may not know this one yet.
 
     Raises:
-        BootstrapError: no answer matches the configuration, or the version of the cluster or a member is incompatible.
+        BootstrapError: no answer matches the configuration, this member was started before, or the version of the
+            cluster or of a member is incompatible.
     """
     if not answers:
         raise BootstrapError(
@@ -155,6 +160,7 @@ def joined(cluster: InitialCluster, name: str, answers: Sequence[RunningCluster]
     ours = {str(url) for url in cluster[name]}
     me = next(member.id for member in running.members if set(member.peer_urls) == ours)
     answers = [answer for answer in answers if answer.cluster_id == running.cluster_id]
+    check_not_started(me, answers)
     _check_members([member for member in running.members if member.id != me], answers)
     _check_cluster_version({answer.versions.cluster for answer in answers if answer.versions.cluster})
     keys = tuple(answer.versions.encryption_key for answer in answers if answer.versions.encryption_key)

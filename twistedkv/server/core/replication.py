@@ -19,6 +19,7 @@ from twistedkv.raft import confchange, learnersnapshot
 from twistedkv.raft.messages import PROPOSALS, Entry, Message, MessageType
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.forwarded import ForwardedProposals
+from twistedkv.server.core.histories import MemberHistories
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.persistence.walownership import WALOwnership
 from twistedkv.server.snapshot.receiver import IncomingSnapshot, IncomingSnapshots
@@ -46,6 +47,7 @@ class Replicator:
     ownership: WALOwnership | None
     keyring: Keyring | None
     election_timeout_ms: int
+    member_histories: MemberHistories
 
     def __post_init__(self) -> None:
         self.committed = self.applier.membership.copy()
@@ -156,6 +158,7 @@ class Replicator:
                 self._remove_peer(member.id)
             elif member.peer_urls != now.members[member.id].peer_urls:
                 self._outgoing.end(member.id)
+        self.member_histories.record()
         self.start()
 
     def wants_snapshot(self, message: Message) -> bool:
@@ -236,6 +239,12 @@ class Replicator:
 
     def is_removed(self, member_id: int) -> bool:
         return member_id in self.committed.removed
+
+    def histories(self) -> str:
+        return self.member_histories.announcement()
+
+    def admit(self, member_id: int, histories: str) -> str | None:
+        return self.member_histories.admit(member_id, histories)
 
     def members_json(self) -> bytes:
         return members_json(self.applier.membership.listed())

@@ -126,6 +126,12 @@ class Follower:
     def is_removed(self, member_id: int) -> bool:
         return False
 
+    def histories(self) -> str:
+        return ""
+
+    def admit(self, member_id: int, histories: str) -> str | None:
+        return None
+
     def members_json(self) -> bytes:
         return b"[]\n"
 

@@ -9,7 +9,7 @@ from zope.interface import provider
 
 from tests.support.members.peernet import CLUSTER, Network, answer_later
 from tests.support.protocols.fakes import Recorder
-from tests.unit.protocols.peer.network import NetworkCase, snapshot
+from tests.unit.protocols.peer.network import NetworkCase, append, snapshot
 from twistedkv.config.urls import MemberURL
 from twistedkv.protocols.http import JSON, CompleteResponse, HeaderFields
 from twistedkv.protocols.http1.bodies import LAST_CHUNK, chunk
@@ -68,6 +68,19 @@ class PathTests(NetworkCase):
         network.run(5)
         (refused,) = [text for text in said if text.startswith("refused")]
         self.assertTrue(refused.endswith("of cluster 8: cluster ID mismatch"), refused)
+
+    def test_another_history(self) -> None:
+        """Streams, posts and snapshots pass only while the receiver admits what the sender announces."""
+        self.first.history = "1=a"
+        self.one.set_peer(2, [self.network.url(2)])
+        self.two.set_peer(1, [self.network.url(1)])
+        for history, is_admitted in (("1=b", False), ("1=a", True)):
+            self.second.history = history
+            self.two.send([append(1, 2, 7)])
+            self.two.send_snapshot(snapshot(1, 2), lambda: iter([b"data"]), 0)
+            self.network.run(5)
+            self.assertEqual(len(self.first.messages), 2 * is_admitted)
+            self.assertEqual(self.one.version(2) is not None, is_admitted)
 
     def test_other_paths(self) -> None:
         """Other paths are handled by the member; a request waits for the response to the previous one."""

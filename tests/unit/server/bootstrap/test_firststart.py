@@ -12,7 +12,6 @@ from twisted.names import dns
 from twisted.names.error import DomainError
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.logs import logged_warnings
 from tests.support.members.peernet import Network
 from tests.support.members.station import SEGMENT_BYTES
 from tests.support.security.pki import ensure_certificates
@@ -153,7 +152,7 @@ class NewClusterTests(_Case):
         self.serve(2, self.members(1, 2, 3))
         self.serve(3, self.members(1, 2, 3, started=[1, 2, 3]))
         me = self.members(1)[0].id
-        self.assertEqual(self.refusal(self.found(self.config(1, 2, 3))), f"member {me:x} has already been bootstrapped")
+        self.assertIn(f"tkv member replace {me:x}", self.refusal(self.found(self.config(1, 2, 3))))
         self.assert_quiet()
 
     def test_invalid_answers(self) -> None:
@@ -215,13 +214,10 @@ class ExistingClusterTests(_Case):
         self.assert_quiet()
 
     def test_started_before(self) -> None:
-        """A member that has lost its log can join again, as in etcd, and a warning is logged."""
-        self.serve(2, [replace(each, client_urls=("http://c",)) for each in self.added(1, 2)])
-        warnings = logged_warnings(self)
-        waiting = self.found(self.existing(1, 2))
-        self.network.settle()
-        self.assertEqual(self.successResultOf(waiting).member_id, 51)
-        self.assertEqual([each.partition(" and ")[0] for each in warnings], ["member 33 was started before"])
+        """A member that has lost its log is refused, even if only the last answer knows that it has run."""
+        self.serve(2, self.added(1, 2, 3))
+        self.serve(3, [replace(each, client_urls=("http://c",)) for each in self.added(1, 2, 3)])
+        self.assertIn("tkv member replace 33", self.refusal(self.found(self.existing(1, 2, 3))))
 
     def test_advertised_urls_do_not_matter(self) -> None:
         """The cluster already knows the member's URLs, so they may differ from the advertised ones."""

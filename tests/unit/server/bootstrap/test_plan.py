@@ -100,7 +100,7 @@ class NewClusterTests(_Case):
         check_not_started(7, [RunningCluster(1, [told])])
         check_not_started(8, [RunningCluster(1, [started])])
         text = self.refusal(check_not_started, 7, [RunningCluster(1, [told]), RunningCluster(1, [started])])
-        self.assertEqual(text, "member 7 has already been bootstrapped")
+        self.assertIn("member 7 has already been bootstrapped", text)
 
 
 def running(text: str, ids: Iterable[int] = range(11, 100), cluster: int = 0xC) -> RunningCluster:
