@@ -198,6 +198,7 @@ class SQLite(SeekingDialect):
             raise BackendError(f"{self.display_url}: the file system does not support SQLite's WAL mode")
         for pragma in (
             "synchronous = NORMAL",
+            "fullfsync = ON",  # Only macOS needs this to flush the drive's cache.
             f"cache_size = -{CACHE_KIB}",
             "secure_delete = OFF",  # Some builds overwrite deleted data, which doubles the writes of a compaction.
             "wal_autocheckpoint = 0",

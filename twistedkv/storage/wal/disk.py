@@ -1,6 +1,7 @@
 """The system calls of the write-ahead log, as an object that tests can replace."""
 
 import errno
+import fcntl
 import os
 import sys
 from contextlib import suppress
@@ -18,12 +19,24 @@ def reserve_nothing(fd: int, offset: int, length: int) -> None:
     raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
 
 
+def sync_fully(fd: int) -> None:
+    """Like ``fsync``. On macOS, that leaves the data in the drive's cache, so this also flushes the cache."""
+    if (request := getattr(fcntl, "F_FULLFSYNC", None)) is not None:
+        try:
+            fcntl.fcntl(fd, request)
+            return
+        except OSError as error:
+            if error.errno != errno.ENOTSUP:  # Network file systems lack this request.
+                raise
+    os.fsync(fd)
+
+
 class Disk:
     """The system calls that fail on a full or broken disk."""
 
     write = staticmethod(os.pwritev)
-    sync = staticmethod(os.fsync)
-    sync_data = staticmethod(getattr(os, "fdatasync", os.fsync))
+    sync = staticmethod(sync_fully)
+    sync_data = staticmethod(getattr(os, "fdatasync", sync_fully))
     reserve = staticmethod(getattr(os, "posix_fallocate", reserve_nothing))
 
     def write_all(self, fd: int, data: bytes, offset: int) -> None:

@@ -5,17 +5,45 @@ import os
 import shutil
 from collections.abc import Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.storage.walcase import SMALL, FaultyDisk, WALCase, entries, fill
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
+from twistedkv.storage.wal import disk
 from twistedkv.storage.wal.disk import Disk, UnsafeDisk, read_written, reserve_nothing
 from twistedkv.storage.wal.files import WAL, ZEROS_BYTES, DiskFullError, WALCorruptError, WALFailedError
 from twistedkv.storage.wal.format import SEGMENT_HEADER
 
 _NO_FD = 1 << 30
+
+
+class FullSyncTests(SynchronousTestCase):
+    """On macOS, whose request is imitated."""
+
+    def sync(self, error_number: int = 0) -> list[str]:
+        calls = []
+
+        def request(fd, number):
+            calls.append("full")
+            if error_number:
+                raise OSError(error_number, "refused")
+
+        self.patch(disk, "fcntl", SimpleNamespace(F_FULLFSYNC=51, fcntl=request))
+        self.patch(os, "fsync", lambda fd: calls.append("plain"))
+        Disk().sync(_NO_FD)
+        return calls
+
+    def test_flushes_the_cache_of_the_drive(self) -> None:
+        self.assertEqual(self.sync(), ["full"])
+
+    def test_file_system_without_the_request(self) -> None:
+        self.assertEqual(self.sync(errno.ENOTSUP), ["full", "plain"])
+
+    def test_a_failure_is_not_hidden(self) -> None:
+        self.assertRaises(OSError, self.sync, errno.EIO)
 
 
 class UnsafeDiskTests(SynchronousTestCase):
