@@ -4,9 +4,23 @@ import shutil
 
 from tests.support.servers.cases.clustercase import ClusterCase
 from tests.support.servers.launchers.cluster import start_together, until
+from tests.support.servers.launchers.processes import TwistedkvProcess
 
 
 class LostDisksTests(ClusterCase):
+    def test_first_member_of_a_grown_cluster(self):
+        """Its options name no other member, and it still does not serve an empty store."""
+        cluster = self.quick_cluster(1)
+        cluster.start()
+        first, others = cluster.members[0], [cluster.join(TwistedkvProcess) for _ in range(2)]
+        first.stop()
+        cluster.ctl("put", "owner", "shop", members=others)
+        shutil.rmtree(first.directory / "data")
+        for _ in range(2):
+            done = first.run_to_end()
+            self.assertEqual(done.returncode, 2, done.stderr)
+            self.assertIn("tkv member replace m1", done.stderr)
+
     def test_last_copy(self):
         """The survivor refuses the new history, and is rebuilt with its own data."""
         cluster = self.quick_cluster(3)

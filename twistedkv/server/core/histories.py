@@ -60,7 +60,8 @@ class MemberHistories:
     def admit(self, sender: int, announcement: str) -> str | None:
         """Remember the IDs that a member announces. Returns why that member must be refused, if it must.
 
-        This member stops if it has yet to join its cluster, and a member of that knows it with other data.
+        If the sender knows this member with other data, this one stops if it is alone, or if it has yet to start in a
+        cluster with the sender. So a forgotten member cannot stop a restored cluster of several members.
         """
         theirs, members = _parse(announcement), self._members.members
         lost = sorted(member for member, ours in self._binding().items() if theirs.get(member, ours) != ours)
@@ -71,7 +72,7 @@ class MemberHistories:
                 f"restored. If most members still have theirs, run `tkv member replace {names[0]}`; otherwise see "
                 "`tkv help different histories`"
             )
-            if self._me in lost and sender in members and not self._has_started(self._me):
+            if self._me in lost and (len(members) <= 1 or (sender in members and not self._has_started(self._me))):
                 self._halt(Failure(OtherHistoryError(refusal)))
             return refusal
         if not theirs.items() <= self._known.items():

@@ -88,6 +88,17 @@ class PeerAddress:
                 advertised=_text(self._advertised),
             )
 
+    async def wait_for_former_leader(self) -> None:
+        """Before an empty single member serves, let a leader that knows it with data send a heartbeat, which stops it.
+
+        The first member of a cluster that has grown since has no other member to ask. Nobody can connect to one that
+        has just created its own CA, or listens on a random port.
+        """
+        config, is_empty = self._config, self._member.state.applier.store.revision == 1
+        is_reachable = not config.makes_peer_certificates and all(url.port for url in config.listen_peer_urls)
+        if self._is_alone() and is_empty and is_reachable:
+            await deferLater(self._member.reactor, 2 * config.heartbeat_interval_ms / 1000)
+
     async def settle(self) -> None:
         """Record the advertised URLs if the member has moved. Call it when the member has caught up with the log.
 

@@ -2,7 +2,7 @@
 
 from twisted.internet.defer import Deferred
 
-from tests.support.members.wires import WiredCase
+from tests.support.members.wires import WiredCase, founder
 from twistedkv.server.core.histories import OtherHistoryError
 from twistedkv.server.tasks.background import BackgroundTasks
 
@@ -73,6 +73,17 @@ class HistoriesTests(WiredCase):
         self.publish(self.one)
         self.assertFalse(self.admits(2, "1=a 2=b"))
         self.assertFalse(self.one.member.stopped)
+
+    def test_a_single_member_stops(self):
+        """It has bootstrapped again with the options of the first member of a cluster that has grown."""
+        for station in self.running():
+            self.stop(station)
+        single = self.station(4, [founder(4)])
+        self.start(single)
+        self.publish(single)
+        self.assertIsNone(single.member.cluster.replication.admit(5, "5=b"))
+        single.member.cluster.replication.admit(5, "4=a 5=b")
+        self.assertEqual([type(error) for error in single.failures], [OtherHistoryError])
 
     def test_a_new_member_stops_only_for_one_of_its_members(self):
         """A replica of the former cluster, here 9, does not keep a restored member from starting."""
