@@ -15,12 +15,11 @@ def makeService(options: Options) -> IService:
     from twisted.internet import reactor  # noqa: TID251 - twistd has chosen it
 
     # These imports are deferred, so that --help is fast.
-    from twistedkv.app.process.logging import log_of_twistd, reopen_twist_log
+    from twistedkv.app.process.logging import log_of_twist, log_of_twistd
     from twistedkv.app.process.service import make_service
 
     twistd = options.twistd
     if twistd is None:
-        reopen_twist_log(options.parent or {})
-        return make_service(options.config, reactor)
+        return make_service(options.config, reactor, log_of_twist(options.parent or {}, options.config))
     daemon = not twistd["nodaemon"] and not twistd["debug"]
     return make_service(options.config, reactor, log_of_twistd(twistd, options.config), daemon=daemon)

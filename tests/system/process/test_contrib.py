@@ -42,6 +42,11 @@ class SystemdTests(SynchronousTestCase):
         """systemd never gives up."""
         self.assertIn("StartLimitIntervalSec=0", (_CONTRIB / "twistedkv.service").read_text().splitlines())
 
+    def test_restart_after_sighup(self) -> None:
+        """systemd counts death by SIGHUP as a clean exit, after which ``Restart=on-failure`` does not restart."""
+        for unit in (_CONTRIB / "twistedkv.service", *(ROOT / "examples").rglob("*.service")):
+            self.assertIn("RestartForceExitStatus=SIGHUP", unit.read_text().splitlines())
+
     def test_what_the_member_reads(self) -> None:
         """The service may list network addresses for its certificate, and read /proc/stat for its metrics."""
         service = (_CONTRIB / "twistedkv.service").read_text().partition("[Service]")[2]

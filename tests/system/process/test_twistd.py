@@ -192,8 +192,8 @@ class OtherRunnerTests(_Case):
         self.assertEqual(process.wait(HANG_S), 0, log.read_text())
         self.assertNotIn("Traceback", log.read_text())
 
-    def test_sighup_ends_twist(self) -> None:
-        """Its log file follows logrotate without a signal."""
+    def test_sighup_rotates_the_log_of_twist(self) -> None:
+        """The member goes on in a new file."""
         (log := self.directory / "log").touch()
         command = [sys.executable, "-m", "twisted", f"--log-file={log}", "twistedkv", f"--data-dir={self.data}"]
         self.addCleanup(signal.signal, signal.SIGHUP, signal.signal(signal.SIGHUP, signal.SIG_DFL))  # as without nohup
@@ -202,7 +202,10 @@ class OtherRunnerTests(_Case):
         self.addCleanup(process.kill)
         until("it has started", lambda: "has started" in log.read_text() or process.poll() is not None, HANG_S)
         process.send_signal(signal.SIGHUP)
-        self.assertEqual(process.wait(HANG_S), -signal.SIGHUP)
+        until("the log is rotated", log.with_name("log.1").exists, HANG_S)
+        process.terminate()
+        self.assertEqual(process.wait(HANG_S), 0)
+        self.assertTrue(log.exists())
 
     def test_help_of_the_certificate_script(self) -> None:
         """``certs/make.py --help`` creates nothing."""

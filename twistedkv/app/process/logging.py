@@ -1,4 +1,4 @@
-"""The process's log: filtered by level, and rotated on SIGHUP if it is a file.
+"""The process's log: filtered by level, and rotated on SIGHUP if it is a file, as is the audit log.
 
 Once another program has moved or truncated any log of the process, the signal only reopens the logs, until the restart.
 logrotate may send it once for each file, and at any time, so no later signal can be told from a request to rotate.
@@ -84,7 +84,7 @@ class ProcessLog:
         owner: int | None = None,
     ) -> None:
         self._config = config
-        self._write_to = write_to
+        self.outputs = write_to  # Without any, twistd or twist writes the log.
         self._otherwise = otherwise
         self._journal = journal
         self._owner = -1 if owner is None else owner
@@ -102,7 +102,7 @@ class ProcessLog:
         Raises:
             OSError: a file cannot be written, or there is no journal.
         """
-        observers = [self._observe(output) if isinstance(output, str) else output() for output in self._write_to]
+        observers = [self._observe(output) if isinstance(output, str) else output() for output in self.outputs]
         level = _LevelFilter(defaultLogLevel=self._config.log_level)
         publish = LogPublisher(*observers)
 
@@ -117,7 +117,7 @@ class ProcessLog:
         if output == "systemd/journal":
             return JournalObserver(self._journal_text, self._observe("stderr"), self._journal)
         streams = {"default": sys.stderr, "stderr": sys.stderr, "stdout": sys.stdout}
-        file = self._without_blocking(streams[output]) if output in streams else cast(TextIO, self._open(output))
+        file = self._without_blocking(streams[output]) if output in streams else cast(TextIO, self.open(output))
         if output in streams and is_journal(streams[output]):
             return FileLogObserver(file, partial(with_priority, self._journal_text))
         if self._config.log_format == JSON:
@@ -140,15 +140,16 @@ class ProcessLog:
         self._streams.append(LogStream(descriptor, self._writing))
         return cast(TextIO, self._streams[-1])
 
-    def _open(self, path: str) -> AppendedFile:
+    def open(self, path: str, *, restricts: bool = True) -> AppendedFile:
+        """Open a file that :meth:`rotate` includes."""
         rotation = self._config.log_rotation_config_json[:3] if self._config.enable_log_rotation else None
         try:
-            file = AppendedFile(path, rotation, restricts=True, owner=self._owner)
+            file = AppendedFile(path, rotation, restricts=restricts, owner=self._owner)
         except OSError:
             if self._otherwise is None:
                 raise
             self._otherwise.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            file = AppendedFile(str(self._otherwise), rotation, restricts=True, owner=self._owner)
+            file = AppendedFile(str(self._otherwise), rotation, restricts=restricts, owner=self._owner)
         self._files.append(file)
         return file
 
@@ -160,7 +161,7 @@ class ProcessLog:
     def watch(self, reactor: IReactorFromThreads, audit_log: Callable[[], AuditLogService | None]) -> None:
         """Call :meth:`rotate` on SIGHUP, and on SIGUSR1 as twistd does. Earlier handlers are still called."""
         self.note_audit_log()
-        if not self._files:
+        if not self._files and self._config.audit_log in ("", "-"):
             return  # Without a file, SIGHUP means that the terminal was closed.
 
         def rotate(number: int, frame: FrameType | None) -> None:
@@ -254,12 +255,13 @@ def log_of_twistd(options: Mapping[str, Any], config: Config) -> ProcessLog | No
     return ProcessLog(config, _DAEMON_LOG, otherwise=config.data_dir / _DAEMON_LOG, owner=options.get("uid"))
 
 
-def reopen_twist_log(options: dict[str, Any]) -> None:
-    """Replace the file of ``twist --log-file`` by one that follows logrotate. SIGHUP still ends the process."""
-    name = getattr(options.get("logFile"), "name", None)
+def log_of_twist(options: dict[str, Any], config: Config) -> ProcessLog:
+    """The log under ``twist``, which writes it itself. The file of ``--log-file`` is replaced by one that rotates."""
+    log, name = ProcessLog(config), getattr(options.get("logFile"), "name", None)
     if isinstance(name, str) and os.path.isfile(name):
         with options["logFile"]:
-            options["logFile"] = AppendedFile(name)
+            options["logFile"] = log.open(name, restricts=False)
+    return log
 
 
 def log_of_command(config: Config) -> ProcessLog:

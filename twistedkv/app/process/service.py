@@ -65,7 +65,7 @@ class MemberProcess(MultiService):
         self._member = member
         self._reactor = reactor
         self._startup = startup
-        self._log_output = log
+        self._log_output = log or ProcessLog(member.config)
         self._has_started = False
         self._systemd = ServiceManager(os.environ, reactor)
         member.setServiceParent(self)
@@ -76,7 +76,7 @@ class MemberProcess(MultiService):
         If the log cannot be written, the process ends here with a message and status 2.
         """
         super().setServiceParent(parent)
-        if self._log_output is not None and isinstance(parent, Componentized):
+        if self._log_output.outputs and isinstance(parent, Componentized):
             try:
                 parent.setComponent(ILogObserver, self._log_output.observer())
             except OSError as error:
@@ -88,8 +88,7 @@ class MemberProcess(MultiService):
         if sys.__stderr__ is not None:
             faulthandler.enable(sys.__stderr__)  # This prints the stacks when systemd's watchdog sends SIGABRT.
         self._reactor.callWhenRunning(self._startup.end_on_sigterm, self._reactor)
-        if self._log_output is not None:
-            self._log_output.watch(self._reactor, lambda: self._member.namedServices.get("audit-log"))
+        self._log_output.watch(self._reactor, lambda: self._member.namedServices.get("audit-log"))
         self._member.when_waiting().addCallback(self._started, "standby", "standby: another process serves this member")
         ready = self._member.when_ready()
         ready.addCallbacks(self._started, lambda _: None, ("member", "serving clients"))  # _failed handles failures
@@ -109,14 +108,12 @@ class MemberProcess(MultiService):
             await stopped.addTimeout(MAX_STOP_S, self._reactor)
         except TimeoutError:  # Like a crash, this loses no acknowledged write.
             _log.error("ending without the database or disk, which has not answered for {s:g} s", s=MAX_STOP_S)
-        if self._log_output is not None:
-            self._log_output.unwatch()
+        self._log_output.unwatch()
 
     def _started(self, _: None, role: str, status: str) -> None:
         self._has_started = True
         _log.info("the {role} has started; process id {pid}", role=role, pid=os.getpid())
-        if self._log_output is not None:
-            self._log_output.note_audit_log()
+        self._log_output.note_audit_log()
         self._startup.started()
         self._systemd.ready(status)
 

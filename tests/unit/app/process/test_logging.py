@@ -25,7 +25,7 @@ from zope.interface import Interface, implementer
 
 from tests.support.members.workers import InlineWorker
 from twistedkv.app.member.auditfile import AuditLogService
-from twistedkv.app.process.logging import ProcessLog, log_of_command, log_of_twistd, reopen_twist_log
+from twistedkv.app.process.logging import ProcessLog, log_of_command, log_of_twist, log_of_twistd
 from twistedkv.app.process.service import MemberProcess
 from twistedkv.app.process.startup import StartupReporter
 from twistedkv.app.service import MemberService
@@ -275,7 +275,7 @@ class LogTests(SynchronousTestCase):
         """The file of `twist --log-file` keeps its mode, and continues after a rotation."""
         options = {"logFile": self.path.open("a")}
         self.path.chmod(0o644)
-        reopen_twist_log(options)
+        log_of_twist(options, load_config({}, {}))
         self.addCleanup(options["logFile"].close)
         moved = self.path.rename(f"{self.path}.1")
         options["logFile"].write("line")
@@ -319,10 +319,25 @@ class LogTests(SynchronousTestCase):
 
     def test_terminal_keeps_its_hangup(self) -> None:
         """Without a log file, SIGHUP is not handled."""
-        log = ProcessLog(load_config({}, {}), lambda: self.fail("not opened"))
         before = signal.getsignal(signal.SIGHUP)
-        log.watch(self.reactor, lambda: None)
-        self.assertIs(signal.getsignal(signal.SIGHUP), before)
+        for options in ({}, {"audit-log": "-"}):
+            ProcessLog(load_config(options, {}), lambda: self.fail("not opened")).watch(self.reactor, lambda: None)
+            self.assertIs(signal.getsignal(signal.SIGHUP), before)
+
+    def test_hangup_with_only_the_audit_log_in_a_file(self) -> None:
+        """After logrotate has moved the audit log, SIGHUP reopens it."""
+        self.addCleanup(signal.signal, signal.SIGHUP, signal.signal(signal.SIGHUP, signal.SIG_IGN))
+        audit_log = AuditLogService(str(self.path), InlineWorker(), self.reactor)
+        log = ProcessLog(load_config({"audit-log": str(self.path)}, {}), "stderr")
+        log.watch(self.reactor, lambda: audit_log)
+        self.addCleanup(log.unwatch)
+        audit_log.startService()
+        self.addCleanup(audit_log.stopService)
+        log.note_audit_log()
+        self.path.rename(self.path.with_name("moved"))
+        os.kill(os.getpid(), signal.SIGHUP)
+        self.reactor.advance(0)
+        self.assertEqual(sorted(each.name for each in self.path.parent.iterdir()), ["member.log", "moved"])
 
     def test_where_twistd_says(self) -> None:
         """twistd's options determine where the log is written."""
