@@ -103,8 +103,10 @@ class OneMemberTests(OperationsCase):
         self.assert_has_data(self.a)
 
     def test_lost_certificates(self):
-        """A single member that has lost its certificates starts, but with a CA that its clients do not trust."""
-        self.a.run(f"systemctl stop twistedkv; mv {DATA}/pki old; systemctl start twistedkv")
+        """A member that has lost its certificates does not start, unless the operator asks for a new CA."""
+        self.a.run(f"systemctl stop twistedkv; mv {DATA}/pki old")
+        self.assertEqual(self.a.attempt("systemctl start twistedkv")[0], 1)
+        self.a.run(f"test ! -e {DATA}/pki; rm {DATA}/twistedkv.db.has-ca; systemctl start twistedkv")
         options = f"--endpoints=https://{self.a.address}:2379 {FILES} --cacert=old/ca.crt"
         self.assertIn("unknown authority", self.a.attempt(f"tkv get greeting {options}")[1])
 

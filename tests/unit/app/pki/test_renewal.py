@@ -12,8 +12,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
 from tests.support.members.reconcilers import BEGIN, ReconcilerCase, SetPlatform, own_options
-from twistedkv.app.pki.files.automatic import with_own_certificates
-from twistedkv.app.pki.files.directory import read_certificate
+from twistedkv.app.pki.cluster.joining import join
+from twistedkv.app.pki.files.automatic import remember_authority, with_own_certificates
+from twistedkv.app.pki.files.directory import CertificateFileError, read_certificate
 from twistedkv.app.pki.files.issuing import LOOPBACK, ensure_certificates
 from twistedkv.app.pki.files.options import own_files
 from twistedkv.app.pki.files.signing import LEAF_DAYS, host_names, is_signed_by
@@ -22,6 +23,7 @@ from twistedkv.config.invitations import InvitationToken
 from twistedkv.config.load import load_config
 from twistedkv.config.options import Config
 from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
+from twistedkv.storage.wal.files import WAL
 
 
 class Machine(SetPlatform):
@@ -177,3 +179,14 @@ class JoinTests(ReconcilerCase):
         self.assertEqual(set(host_names(peer)), {*LOOPBACK, "machine", "192.0.2.9", "192.0.2.99"})
         learners = [each for each in self.stations[1].member.cluster.membership.listed() if each.is_learner]
         self.assertEqual([each.peer_urls for each in learners], [("https://192.0.2.9:2380",)])
+
+    def test_lost_certificates(self) -> None:
+        """A member that has joined and then lost ``pki`` is told so, and does not redeem its invitation again."""
+        self.found()
+        invitation = self.answer("Invite", self.invitation("d", is_member=True)).invitation
+        flags = {"join": InvitationToken(invitation).text, "address": "192.0.2.9", "data-dir": self.mktemp()}
+        config = load_config(flags, {})
+        WAL.create(config.wal_directory, b"", keyring=None).close()
+        remember_authority(config)
+        self.failureResultOf(Deferred.fromCoroutine(join(config, InvitedMachine(self))), CertificateFileError)
+        self.assertFalse(config.own_certificates_directory.exists())

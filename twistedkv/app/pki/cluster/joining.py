@@ -14,6 +14,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
+from twistedkv.app.pki.files.automatic import check_authority_is_not_lost
 from twistedkv.app.pki.files.directory import CertificateFiles, make_home, own_key
 from twistedkv.app.pki.files.issuing import LOOPBACK
 from twistedkv.app.platform import Platform
@@ -57,6 +58,7 @@ async def join(config: Config, platform: Platform) -> Config:
     if earlier is not None and earlier.invitation == name_of(invitation):
         return config
     if earlier is not None or files.ca.key.exists() or WAL.exists(config.wal_directory):
+        check_authority_is_not_lost(config)
         raise BootstrapError(
             f"{config.data_dir} belongs to a member that did not join with this invitation; start that member with its "
             "own options, or choose an empty --data-dir"

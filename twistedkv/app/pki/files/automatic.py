@@ -1,12 +1,15 @@
 """The certificates that a member creates itself, if its options name none."""
 
 import os
+import shlex
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 from twisted.logger import Logger
 
+from twistedkv.app.data.directory import DATABASE_NAME
 from twistedkv.app.hints import connection_lines
 from twistedkv.app.pki.files.authority import has_authority, keeps_key_elsewhere, trusted_authorities
 from twistedkv.app.pki.files.clock import clock_range_at, remember_reading
@@ -18,8 +21,10 @@ from twistedkv.app.platform import Platform
 from twistedkv.config.addresses import is_wildcard
 from twistedkv.config.options import Config
 from twistedkv.config.urls import MemberURL
-from twistedkv.files.private import make_directory
+from twistedkv.files.private import make_directory, replace_file
 from twistedkv.protocols.tls.issued import PEER_NAME
+
+_RECORD_NAME = f"{DATABASE_NAME}.has-ca"  # With this name, it is copied and deleted together with the database.
 
 _log = Logger()
 
@@ -89,7 +94,7 @@ def _ensure_certificates(config: Config, hosts: Sequence[str], wall_s: float) ->
     """Create what is missing or due, with dates that allow for a wrong clock."""
     directory = config.own_certificates_directory.absolute()
     if not has_authority(directory):
-        _check_authority_is_not_lost(config)
+        check_authority_is_not_lost(config)
         make_home(directory)
     # Record the reading first. Otherwise the dates of new certificates would be taken for earlier readings.
     remember_reading(config, wall_s)
@@ -102,13 +107,23 @@ def _ensure_certificates(config: Config, hosts: Sequence[str], wall_s: float) ->
     return ensure_certificates(directory, hosts, now=clock_range, days=validity_days(config))
 
 
-def _check_authority_is_not_lost(config: Config) -> None:
-    """Refuse to create a CA beside the certificates of an earlier one. That would shut out all who trust it."""
-    files = own_files(config)
-    if any(pair.certificate.exists() for pair in files.leaves.values()):
+def remember_authority(config: Config) -> None:
+    """Record beside the member's data that it has served with a CA, so that the loss of ``pki`` is noticed."""
+    if makes_certificates(config) and not (config.data_dir / _RECORD_NAME).exists():
+        with suppress(OSError):  # A full disk must not keep the member from starting; the next start tries again.
+            replace_file(config.data_dir / _RECORD_NAME, b"")
+
+
+def check_authority_is_not_lost(config: Config) -> None:
+    """Refuse to go on without the CA that the member had. A new one would shut out all who trust that one."""
+    files, record = own_files(config), config.data_dir / _RECORD_NAME
+    directory = files.ca.certificate.parent
+    had_authority = record.exists() or any(pair.certificate.exists() for pair in files.leaves.values())
+    if had_authority and not has_authority(directory):
         raise CertificateFileError(
-            f"{files.ca.certificate} is missing; copy it from another member or from a client, or delete "
-            f"{files.ca.certificate.parent} to get a new CA, which no client or member trusts"
+            f"{files.ca.certificate} is missing; put this member's {directory} back, or run `tkv member replace` on "
+            "another member. For a new CA, which no client or member trusts, run "
+            f"`{shlex.join(['rm', '-rf', str(directory), str(record.absolute())])}`"
         )
 
 

@@ -1,5 +1,7 @@
 """The certificates that a member creates itself."""
 
+import shlex
+import subprocess
 from pathlib import Path
 
 from cryptography.x509 import load_pem_x509_certificate
@@ -13,9 +15,46 @@ from tests.support.security.pki import (
     with_own_certificates,
 )
 from twistedkv.app.data.directory import is_ours
+from twistedkv.app.pki.files.automatic import remember_authority
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.config.load import load_config
 from twistedkv.config.options import Config
+
+
+class LostAuthorityTests(SynchronousTestCase):
+    """A member has served with certificates of its own."""
+
+    def setUp(self) -> None:
+        self.config = load_config({"data-dir": self.mktemp()}, {})
+        self.pki = self.config.own_certificates_directory
+        with_own_certificates(self.config)
+        remember_authority(self.config)
+
+    def refusal(self) -> str:
+        before = sorted(self.config.data_dir.rglob("*"))
+        text = str(self.assertRaises(CertificateFileError, with_own_certificates, self.config))
+        self.assertEqual(sorted(self.config.data_dir.rglob("*")), before)
+        return text
+
+    def test_no_new_authority(self) -> None:
+        """That holds however much of the directory is missing."""
+        for pattern in ("ca.crt", "*.crt", "*"):
+            for path in self.pki.glob(pattern):
+                path.unlink()
+            self.assertIn(str(self.pki), self.refusal())
+        self.pki.rmdir()
+        self.assertIn(str(self.pki), self.refusal())
+
+    def test_command_for_a_new_authority(self) -> None:
+        (self.pki / "ca.crt").unlink()
+        subprocess.run(shlex.split(self.refusal().split("`")[-2]), check=True)
+        self.assertTrue(Path(with_own_certificates(self.config).trusted_ca_file).exists())
+
+    def test_first_authority_after_plaintext(self) -> None:
+        urls = {"listen-client-urls": "http://127.0.0.1:2379", "listen-peer-urls": "http://127.0.0.1:2380"}
+        (data := Path(self.mktemp())).mkdir()
+        remember_authority(load_config({"data-dir": str(data), **urls}, {}))
+        self.assertTrue(Path(with_own_certificates(load_config({"data-dir": str(data)}, {})).cert_file).exists())
 
 
 class SeveralMembersTests(SynchronousTestCase):
