@@ -4,6 +4,8 @@ A flag overrides an environment variable, which overrides the file. Of the varia
 :mod:`twistedkv.config.load` parses the values.
 """
 
+import os
+import re
 import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -26,6 +28,12 @@ _FOREIGN_NAMES = {
     **dict.fromkeys(("port", "listen-port", "client-port", "peer-port"), ("listen-client-urls", "listen-peer-urls")),
     **dict.fromkeys(("ca-file", "cacert"), ("trusted-ca-file",)),
 }
+# Matches NAME=VALUE for the variables that have our prefixes, but belong to other programs.
+_OF_OTHERS = re.compile(
+    r"\w+_SERVICE_(HOST|PORT\w*)=|\w+_PORT_\d+_(TCP|UDP|SCTP)|\w+_PORT=(tcp|udp|sctp)://"  # A Kubernetes Service.
+    r"|\w+_ENV_|\w+_NAME=/[^/]+/[^/]+$"  # Docker's links also set these.
+    r"|[A-Z]+_(VERSION|ENDPOINTS)=|ETCD_(CONF_FILE|LOG_OUTPUT)="  # Images, clients and etcd's old packages.
+)
 
 _log = Logger()
 
@@ -77,11 +85,12 @@ def gather(
 
     Args:
         flags: values by flag, from :func:`parse_flags`.
-        environment: all variables of the process. Unknown ones with our prefixes are logged, as in etcd.
+        environment: all variables of the process.
         read_file: returns the values in the configuration file of that name, by any name of the option.
 
     Raises:
-        ConfigError: an option is set by two of its names in one source, or ``read_file`` fails.
+        ConfigError: an option is set by two of its names in one source, a variable is misspelled, a path has a
+            literal ``~``, or ``read_file`` fails.
     """
     names = _by_name(options)
     for flag in flags:
@@ -97,9 +106,8 @@ def gather(
         layers.append({name: RawSetting(environment[var], var) for name, var in variables.items() if var in unknown})
         unknown.difference_update(variables.values())
     for variable in sorted(unknown):
-        prefix = next(prefix for prefix in (DEFAULT_PREFIX, *ENVIRONMENT_PREFIXES) if variable.startswith(prefix))
-        advice = nearest([name.upper().replace("-", "_") for name in names], variable.removeprefix(prefix), prefix)
-        _log.warn("unrecognized environment variable {variable}{advice}", variable=variable, advice=advice)
+        if not _OF_OTHERS.match(f"{variable}={environment[variable]}"):
+            _check_unknown_variable(variable, (*names, *FILE_FLAGS))
     file_name = next((layer[flag].text for layer in layers for flag in FILE_FLAGS if flag in layer), "")
     if file_name := expand_home(file_name):
         texts = read_file(names, file_name)
@@ -107,7 +115,18 @@ def gather(
     settings: dict[str, RawSetting] = {}
     for layer in reversed(layers):
         settings |= _by_flag(names, layer)
-    return settings
+    return {flag: _with_home(names[flag].kind, setting) for flag, setting in settings.items()}
+
+
+def _check_unknown_variable(variable: str, flags: Iterable[str]) -> None:
+    """Refuse a variable that resembles an option, and log any other."""
+    prefix = next(prefix for prefix in (DEFAULT_PREFIX, *ENVIRONMENT_PREFIXES) if variable.startswith(prefix))
+    options, name = [flag.upper().replace("-", "_") for flag in flags], variable.removeprefix(prefix).upper()
+    advice = nearest(options, name, prefix)
+    # Many scripts and images have variables of their own with etcd's prefix, so it needs a closer match.
+    if advice and (prefix != "ETCD_" or get_close_matches(name, options, cutoff=0.9)):
+        raise ConfigError(f"unknown environment variable {variable}{advice} Rename or unset it")
+    _log.warn("unrecognized environment variable {variable}{advice}", variable=variable, advice=advice)
 
 
 def parse_flags(options: Options, arguments: Sequence[str], runner_flags: Collection[str] = ()) -> dict[str, str]:
@@ -168,14 +187,19 @@ def _by_flag(names: Options, layer: Mapping[str, RawSetting]) -> dict[str, RawSe
         if flag in found:
             both = f"{found[flag].source} and {setting.source}"
             raise ConfigError(f"{both} are the same option: set only one of them")
-        found[flag] = setting._replace(text=_with_home(names[name].kind, setting.text))
+        found[flag] = setting
     return found
 
 
-def _with_home(kind: ValueType[Any], text: str) -> str:
-    if kind is PATHS:
-        return ",".join(expand_home(path.strip()) for path in text.split(","))
-    return expand_home(text) if kind is PATH or kind is STORAGE_URL else text
+def _with_home(kind: ValueType[Any], setting: RawSetting) -> RawSetting:
+    if kind not in (PATH, PATHS, STORAGE_URL):
+        return setting
+    paths = [*map(expand_home, map(str.strip, setting.text.split(",")) if kind is PATHS else [setting.text])]
+    for path in (path.removeprefix("sqlite:///") for path in paths):
+        if path.startswith("~"):
+            reason = f"{os.path.abspath(path)} exists" if os.path.lexists(path) else "that home directory is unknown"
+            raise ConfigError(f"{setting.source} has the path {path}, but {reason}: write an absolute path instead")
+    return setting._replace(text=",".join(paths))
 
 
 def nearest(options: Iterable[str], name: str, dashes: str) -> str:

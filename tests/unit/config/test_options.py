@@ -504,17 +504,44 @@ class SourceTests(_Case):
         error = self.assertRaises(ConfigError, load_config, {}, {"TWISTEDKV_SNAPSHOT_CATCHUP_ENTRIES": "x"})
         self.assertIn("TWISTEDKV_SNAPSHOT_CATCHUP_ENTRIES is 'x'", str(error))
 
+    def test_misspelled_variable_is_refused(self) -> None:
+        """The error names the option that was meant, and does not show the value."""
+        for name, meant in {
+            "TWISTEDKV_NMAE": "TWISTEDKV_NAME",
+            "TWISTEDKV_ENCRYPTION_KEYFILE": "TWISTEDKV_ENCRYPTION_KEY_FILE",
+            "TWISTEDKV_CONFIGFILE": "TWISTEDKV_CONFIG_FILE",
+            "TWISTEDKV_data_dir": "TWISTEDKV_DATA_DIR",
+            "TWISTEDKV_DEFAULT_DATADIR": "TWISTEDKV_DEFAULT_DATA_DIR",
+            "ETCD_DATADIR": "ETCD_DATA_DIR",
+        }.items():
+            text = str(self.assertRaises(ConfigError, load_config, {}, {name: "secret"}))
+            self.assertIn(name, text)
+            self.assertIn(meant, text)
+            self.assertNotIn("secret", text)
+            load_config({}, {name: ""})  # An empty variable counts as unset.
+
     def test_unknown_variable_is_warned_about(self) -> None:
-        """Unknown variables with our prefix are logged and ignored, as in etcd; an empty variable counts as unset."""
-        load_config({}, {"TWISTEDKV_NMAE": "a", "TWISTEDKV_NAME": "", "NAME": "b", "ETCD_PORT": "tcp://10.0.0.1"})
-        self.assertEqual(
-            self.events,
-            [
-                "unrecognized environment variable ETCD_PORT: "
-                "did you mean ETCD_LISTEN_CLIENT_URLS or ETCD_LISTEN_PEER_URLS?",
-                "unrecognized environment variable TWISTEDKV_NMAE: did you mean TWISTEDKV_NAME?",
-            ],
-        )
+        """Other variables with our prefixes are logged and ignored, as in etcd."""
+        names = ("ETCD_BASE_DIR", "ETCD_PEER_CA_FILE", "ETCD_ROOT_PASSWORD", "TWISTEDKV_PRODUCTION", "TWISTEDKV_SCALE")
+        load_config({}, dict.fromkeys((*names, "NAME", "TWISTEDKVCTL_CERT", "ETCDCTL_CERT"), "1"))
+        self.assertEqual([re.findall(r"\w+_\w+", event)[0] for event in self.events], list(names))
+
+    def test_injected_variables_are_ignored(self) -> None:
+        """Kubernetes sets these for a Service, and Docker for a link."""
+        injected = {
+            "SERVICE_HOST": "10.0.0.1",
+            "SERVICE_PORT": "2379",
+            "SERVICE_PORT_METRICS": "2381",
+            "PORT": "tcp://10.0.0.1:2379",
+            "PORT_2379_TCP": "tcp://10.0.0.1:2379",
+            "PORT_2379_TCP_ADDR": "10.0.0.1",
+            "PORT_53_UDP_PORT": "53",
+            "ENV_TWISTEDKV_DATA_DIR": "/data",
+        }
+        for service in ("TWISTEDKV", "ETCD", "TWISTEDKV_PEER", "TWISTEDKV_CLIENT", "TWISTEDKV_DISCOVERY"):
+            load_config({}, {f"{service}_{name}": text for name, text in injected.items()})
+        load_config({}, {"TWISTEDKV_1_NAME": "/web/twistedkv_1", "TWISTEDKV_VERSION": "1", "ETCD_CONF_FILE": "/a"})
+        self.assertEqual(self.events, [])
 
     def test_names_of_other_servers(self) -> None:
         """The usual names for a database and a port lead to our options, as a flag, a key and a variable."""
@@ -529,8 +556,8 @@ class SourceTests(_Case):
                 file.write_text(line)
                 self.assertIn(f" {meant}", self.refusal(config_file=str(file)))
             for prefix in ("TWISTEDKV_", "TWISTEDKV_DEFAULT_"):
-                load_config({}, {prefix + name.upper().replace("-", "_"): "x"})
-                self.assertIn(prefix + meant.upper().replace("-", "_"), self.events[-1])
+                error = self.assertRaises(ConfigError, load_config, {}, {prefix + name.upper().replace("-", "_"): "x"})
+                self.assertIn(prefix + meant.upper().replace("-", "_"), str(error))
 
     def test_toml_gets_no_suggestion_from_yaml(self) -> None:
         """The groups of etcd's YAML are not suggested for TOML, which has none."""

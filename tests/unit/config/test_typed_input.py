@@ -56,11 +56,21 @@ class HomeTests(FileCase):
             if option.flag.endswith(("-file", "-dir")):
                 self.assertIs(option.kind, types.PATH, option.flag)
 
-    def test_data_in_a_directory_named_like_the_home_directory_is_still_used(self) -> None:
+    def test_literal_tilde_is_refused(self) -> None:
+        """The path exists below a directory named ``~``, or it names a user who does not exist."""
         Path("~/data").mkdir(parents=True)
-        config = load_config({"data-dir": "~/data", "backup-dir": "~/backups"}, {})
-        self.assertEqual((config.data_dir, config.storage), (Path("~/data"), "sqlite:///~/data/twistedkv.db"))
-        self.assertEqual(config.backup_dir, f"{self.home}/backups")
+        for path in ("~/data", "~no-such-user/data"):
+            for flag in ("data-dir", "wal-dir", "backup-dir", "audit-log", "log-outputs", "storage"):
+                text = {"storage": f"sqlite:///{path}", "log-outputs": f"stderr, {path}"}.get(flag, path)
+                Path("member.toml").write_text(f'{flag} = "{text}"')
+                variable = f"TWISTEDKV_{flag.upper().replace('-', '_')}"
+                for sources in (({flag: text}, {}), ({}, {variable: text}), ({"config-file": "member.toml"}, {})):
+                    self.assertIn(path, str(self.assertRaises(ConfigError, load_config, *sources)))
+
+    def test_data_below_a_literal_tilde_has_an_absolute_path(self) -> None:
+        (data := Path("~/data").absolute()).mkdir(parents=True)
+        config = load_config({"data-dir": str(data), "backup-dir": "~/backups"}, {"TWISTEDKV_DATA_DIR": "~/data"})
+        self.assertEqual((config.data_dir, config.backup_dir), (data, f"{self.home}/backups"))
 
 
 class SyntaxTests(FileCase):
