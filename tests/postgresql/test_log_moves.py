@@ -1,6 +1,7 @@
 """Commands for stopped members and snapshots, when the Raft log is in PostgreSQL."""
 
 from tests.postgresql.membercase import DisklessProcess, LogInStorageCase
+from tests.support.servers.launchers.command import CommandProcess
 from tests.support.servers.launchers.postgresql import connect
 from tests.support.servers.launchers.processes import ServerProcess
 from tests.support.storage.databases import run_python
@@ -50,6 +51,20 @@ class LogMoveTests(LogInStorageCase):
         member.start()
         self.assertEqual(self.member_id(member), identity)
         self.assertEqual([self.get(member, key) for key in (b"first", b"second")], [[b"1"], [b"2"]])
+
+    def test_empty_join(self) -> None:
+        """An empty token is only accepted if the database has the member's log."""
+        urls = ["--listen-client-urls=http://127.0.0.1:@C", "--listen-peer-urls=http://127.0.0.1:@P"]
+
+        def process(name: str, **variables: str) -> CommandProcess:
+            server = CommandProcess(self.directory / name, ["--data-dir=@D", *urls, *self.options()], variables)
+            self.addCleanup(server.kill9)
+            return server
+
+        self.assertIn("TWISTEDKV_JOIN", process("new", TWISTEDKV_JOIN="").run_to_end().stderr)
+        for server in (process("first"), process("moved", TWISTEDKV_JOIN="")):
+            server.start()
+            self.assertEqual(server.stop(), 0)
 
     def test_a_killed_copy(self) -> None:
         """If the command is killed before it has copied the log, no member starts with the incomplete copy."""

@@ -80,27 +80,23 @@ def load_config(flags: Mapping[str, str], environment: Mapping[str, str]) -> Con
     volume = environment.get(f"{DEFAULT_PREFIX}DATA_DIR")
     if volume and "data-dir" not in flags and _has_data(volume) and not _has_data(config.data_dir):
         raise ConfigError(f"{volume} has data, but {config.data_dir} would be used: choose one with --data-dir")
-    if not config.join:
-        _check_empty_join(config, gathered, environment)
-    return config
+    return config if config.join else _with_empty_join(config, gathered, environment)
 
 
-def _check_empty_join(config: Config, gathered: Mapping[str, RawSetting], environment: Mapping[str, str]) -> None:
-    """Keep a new member from silently starting its own cluster because the command that prints its token has failed.
-
-    A variable or a file only gets a warning: a template for all members leaves the first one's empty on purpose.
-    """
-    variable = "TWISTEDKV_JOIN"
-    empty = gathered.get("join") or (RawSetting("", variable) if environment.get(variable) == "" else None)
-    is_chosen = any(flag in gathered and gathered[flag].text for flag in _CHOOSE_CLUSTER)
-    if empty is None or is_chosen or os.path.exists(config.wal_directory):
-        return
-    if empty.source == "--join" and not config.log_in_storage:  # Whether the database has a WAL is not known yet.
-        raise ConfigError(
-            "--join is empty: pass the token from `tkv member invite`, or add --initial-cluster-state=new to start a "
-            "new cluster"
-        )
-    _log.warn("{source} is empty, so this member starts a new cluster unless it has data", source=empty.source)
+def _with_empty_join(config: Config, gathered: Mapping[str, RawSetting], environment: Mapping[str, str]) -> Config:
+    """Keep a new member from starting its own cluster because the command or the secret with its token has failed."""
+    variable = next((name for name in ("TWISTEDKV_JOIN", "ETCD_JOIN") if environment.get(name) == ""), "")
+    source = gathered["join"].source if "join" in gathered else variable
+    is_chosen = config.standby or any(flag in gathered and gathered[flag].text for flag in _CHOOSE_CLUSTER)
+    if not source or is_chosen or config.force_new_cluster or os.path.exists(config.wal_directory):
+        return config
+    refusal = (
+        f"{source} is empty: pass the token from `tkv member invite`, or add --initial-cluster-state=new to start a "
+        "new cluster"
+    )
+    if not config.log_in_storage:
+        raise ConfigError(refusal)
+    return replace(config, refusal_if_new=refusal)
 
 
 def _has_data(directory: str | Path) -> bool:
@@ -209,6 +205,7 @@ def _resolve(given: Mapping[str, RawSetting]) -> Config:
         if _has_data(values["data_dir"]):
             raise ConfigError(f"both {values['data_dir']} and {named.absolute()} have data: choose one with --data-dir")
         values["data_dir"] = named
+    values["has_default_data_dir"] = not values["data_dir"] or settings["data-dir"].source.startswith(DEFAULT_PREFIX)
     values["data_dir"] = Path(values["data_dir"] or named)
     values["storage"] = values["storage"] or f"sqlite:///{values['data_dir']}/twistedkv.db"
     values["quota_backend_bytes"] = values["quota_backend_bytes"] or DEFAULT_QUOTA_BYTES

@@ -607,6 +607,9 @@ class Config:
 
     # This is not an option. Messages use it in the commands that they suggest.
     config_file: str = field(default="", compare=False)
+    has_default_data_dir: bool = field(default=False, compare=False)
+    # Why the member must not start unless the database has its WAL, which is not known when the options are read.
+    refusal_if_new: str = field(default="", compare=False)
     # These are not options either: the limit of the process, and the default cache size that was chosen for it.
     memory: MemoryLimit = field(default=UNLIMITED, compare=False)
     chosen_cache_bytes: int | None = field(default=None, compare=False)

@@ -6,7 +6,6 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.discovery.localhost import resolve_localhost
-from tests.support.logs import logged_warnings
 from twistedkv.api.services.diagnosis import common_options
 from twistedkv.config.invitations import InvitationToken, JoinRecord
 from twistedkv.config.load import KNOWN, load_config
@@ -109,18 +108,21 @@ class JoinTests(_Case):
             self.assertEqual(load("--join", token.text).address, expected)
 
     def test_empty(self) -> None:
-        """A new member does not silently start its own cluster. One with data, or with a chosen cluster, starts."""
-        warnings, data = logged_warnings(self), Path(self.mktemp())
-        self.assertIn("--join", self.refusal("--join=", f"--data-dir={data}"))
-        load(f"--data-dir={data}", TWISTEDKV_JOIN="")
-        for text in (b'join = ""', b"join:"):
-            load(f"--data-dir={data}", f"--config-file={self.file(text)}")
-        self.assertEqual(len(warnings), 3)
-        load("--join=", f"--data-dir={data}", "--initial-cluster-state=new")
+        """A new member does not start its own cluster. One with data, or with a chosen cluster, starts."""
+        data = Path(self.mktemp())
+        sources = [
+            (["--join="], {}),
+            *(([], {name: ""}) for name in ("TWISTEDKV_JOIN", "ETCD_JOIN")),
+            *(([f"--config-file={self.file(text)}"], {}) for text in (b'join = ""', b"join:")),
+        ]
+        for flags, variables in sources:
+            error = self.assertRaises(ConfigError, load, f"--data-dir={data}", *flags, **variables)
+            self.assertIn("join", str(error).lower())
+            load(f"--data-dir={data}", "--initial-cluster-state=new", *flags, **variables)
+        self.assertFalse(data.exists())
         (data / "wal").mkdir(parents=True)
-        load("--join=", f"--data-dir={data}")
-        load(f"--data-dir={data}", TWISTEDKV_JOIN="")
-        self.assertEqual(len(warnings), 3)
+        for flags, variables in sources:
+            load(f"--data-dir={data}", *flags, **variables)
 
     def test_common_options(self) -> None:
         """A new member is told the names of the options that protect the data, but not of automatic certificates."""

@@ -4,7 +4,7 @@ import fcntl
 import fnmatch
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -176,34 +176,25 @@ def _has(path: Path, signature: _Signature) -> bool:
         return file.read(len(signature.content)) == signature.content
 
 
-def warn_of_other_names(directory: Path, name: str) -> None:
-    """Warn if a new member gets the default directory of its name, and the directory of another name has data.
+def check_no_former_directory(directory: Path, members: Collection[str], *, imports: bool) -> None:
+    """Refuse a new default data directory beside one that has data. The name has probably changed.
 
-    The name has probably changed, and the data would seem to be lost. But this is no reason to refuse, because several
-    members may share a working directory. Directories of running members are not mentioned.
+    Several members may share a working directory, so running ones and the other initial ``members`` do not count.
+    Nor does etcd's data if the member ``imports``.
     """
     exists = os.path.exists  # Unlike Path.exists, this raises no error for a directory of another user.
-    if directory != Path(f"{name}.twistedkv"):  # twistedkv.config.load builds the default directory in the same way.
-        return
-    for other in sorted(directory.parent.glob("*.twistedkv")):
-        has_data = exists(other / DATABASE_NAME) or exists(other / "wal")
-        if other != directory and has_data and not _is_locked(other / LOCK_NAME):
-            _warn_about(other, directory, f"if this member had another name before, restart it with --data-dir={other}")
-    for other in sorted(directory.parent.glob("*.etcd")):
-        database = other / "member" / "snap" / "db"
-        if exists(database) and not _is_locked(database):
-            _warn_about(
-                other, directory, f"to begin with a copy, delete {directory} and restart with --import-etcd={other}"
+    for other in (*sorted(Path().glob("*.twistedkv")), *sorted(Path().glob("*.etcd"))):
+        if other.suffix == ".etcd":
+            lock, advice = other / "member" / "snap" / "db", f"to begin with a copy, add --import-etcd={other}"
+            has_data = exists(lock) and not imports
+        else:
+            lock, advice = other / LOCK_NAME, f"if this member had another name before, add --data-dir={other}"
+            has_data = other != directory and (exists(other / DATABASE_NAME) or exists(other / "wal"))
+        if has_data and other.stem not in members and not _is_locked(lock):
+            raise DataDirectoryError(
+                f"{directory} would be a new data directory, but there is data in {other}; {advice}; for a new "
+                f"member, add --data-dir={directory}"
             )
-
-
-def _warn_about(other: Path, directory: Path, advice: str) -> None:
-    _log.warn(
-        "starting without data in the new directory {directory}, but there is data in {other}; {advice}",
-        directory=str(directory),
-        other=str(other),
-        advice=advice,
-    )
 
 
 def _is_locked(file: Path) -> bool:

@@ -1,21 +1,20 @@
 """The first service of a member: imports etcd's data if the options say so, and locks the data directory."""
 
+import os
 from pathlib import Path
-from typing import Final
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThreadPool
 from twisted.logger import Logger
 
-from twistedkv.app.data.directory import DataDirectory, warn_of_other_names
+from twistedkv.app.data.directory import DataDirectory, DataDirectoryError, check_no_former_directory
+from twistedkv.app.data.wal import has_wal
 from twistedkv.config.options import ClusterState, Config
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
 from twistedkv.storage.wal.files import WAL
-
-_NOT_IMPORTING: Final = "not importing {source}, because this member already has data"
 
 _log = Logger()
 
@@ -40,28 +39,29 @@ class DataDirectoryService(Service):
 
     async def _claim(self) -> None:
         config = self._config
+        # A member that joins gets its data from the other members.
+        joins = config.initial_cluster_state is ClusterState.EXISTING
+        is_new = not (config.log_in_storage or (os.path.exists(config.data_dir) and WAL.exists(config.wal_directory)))
+        if config.has_default_data_dir and is_new and not joins:
+            others = config.initial_cluster.keys() - {config.name}
+            check_no_former_directory(config.data_dir, others, imports=bool(config.import_etcd))
+        if config.refusal_if_new and not await self._has_wal():
+            raise DataDirectoryError(config.refusal_if_new)
         if config.import_etcd:
             await self._import(Path(config.import_etcd))
         self._directory.claim()
-        # A member that joins gets its data from the other members.
-        joins = config.initial_cluster_state is ClusterState.EXISTING
-        if not (joins or config.log_in_storage or WAL.exists(config.wal_directory)):
-            warn_of_other_names(config.data_dir, config.name)
+
+    def _has_wal(self) -> Deferred[bool]:
+        directory = WALDirectory(self._config.wal_directory, Disk(), keyring=None)
+        return deferToThreadPool(self._reactor, self._reactor.getThreadPool(), has_wal, self._config, directory)
 
     async def _import(self, source: Path) -> None:
         config, reactor = self._config, self._reactor
-        if WAL.exists(config.wal_directory):
-            _log.info(_NOT_IMPORTING, source=source)
+        if WAL.exists(config.wal_directory) or await self._has_wal():
+            _log.info("not importing {source}, because this member already has data", source=source)
             return
-        from twistedkv.app.data.offline import import_member  # Importing is rare, so these modules are loaded only now.
-        from twistedkv.app.data.wal import has_wal
+        from twistedkv.app.data.offline import import_member  # Importing is rare, so this module is loaded only now.
 
-        pool = reactor.getThreadPool()
-        if await deferToThreadPool(
-            reactor, pool, has_wal, config, WALDirectory(config.wal_directory, Disk(), keyring=None)
-        ):
-            _log.info(_NOT_IMPORTING, source=source)
-            return
         tenths = 0
 
         def progress(done: int, total: int) -> None:
@@ -74,5 +74,5 @@ class DataDirectoryService(Service):
         # etcd may have run with --wal-dir, too.
         elsewhere = config.wal_dir and not (source / "member" / "wal").exists()
         wal = Path(config.wal_dir) if elsewhere else None
-        await deferToThreadPool(reactor, pool, import_member, config, source, wal, progress)
+        await deferToThreadPool(reactor, reactor.getThreadPool(), import_member, config, source, wal, progress)
         _log.info("import finished; {source} was not changed", source=source)

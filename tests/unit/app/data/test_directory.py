@@ -5,12 +5,16 @@ import os
 from collections.abc import Callable
 from errno import EACCES
 from pathlib import Path
+from typing import cast
 
-from twisted.logger import LogEvent, formatEvent, globalLogPublisher
+from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.security.pki import ensure_certificates
-from twistedkv.app.data.directory import DataDirectory, DataDirectoryError, warn_of_other_names
+from twistedkv.app.data.directory import DataDirectory, DataDirectoryError, check_no_former_directory
+from twistedkv.app.member.directory import DataDirectoryService
+from twistedkv.config.load import load_config
+from twistedkv.scheduling.reactor import Reactor
 from twistedkv.server.etcdfiles.bbolt import BoltWriter
 from twistedkv.storage.wal.files import WAL
 
@@ -167,36 +171,54 @@ class OtherNamesTests(_Case):
         self.addCleanup(os.chdir, Path.cwd())
         os.chdir(self.path)
 
-    def warnings(self, directory: str = "m1.twistedkv") -> list[str]:
-        found: list[str] = []
+    def start(self, **options: str) -> Deferred[None]:
+        config = load_config({name.replace("_", "-"): text for name, text in options.items()}, {})
+        service = DataDirectoryService(config, cast(Reactor, None))
+        self.addCleanup(service.stopService)
+        return service.startService()
 
-        def observe(event: LogEvent) -> None:
-            if event["log_namespace"] == "twistedkv.app.data.directory":
-                found.append(formatEvent(event))
-
-        globalLogPublisher.addObserver(observe)
-        try:
-            warn_of_other_names(Path(directory), "m1")
-        finally:
-            globalLogPublisher.removeObserver(observe)
-        return found
+    def refusal(self, **options: str) -> str:
+        before = sorted(self.path.rglob("*"))
+        text = str(self.failureResultOf(self.start(**options), DataDirectoryError).value)
+        self.assertEqual(sorted(self.path.rglob("*")), before)
+        return text
 
     def test_data_under_a_former_name(self) -> None:
-        """The warning names the directory with the data, and the option that brings it back."""
+        """The error names the option that brings the data back. A directory that somebody has chosen is accepted."""
         self.put("default.twistedkv/twistedkv.db")
-        (warning,) = self.warnings()
-        self.assertIn("there is data in default.twistedkv", warning)
-        self.assertIn("--data-dir=default.twistedkv", warning)
-        self.assertEqual(self.warnings("elsewhere"), [])  # somebody has chosen it
+        self.assertIn("--data-dir=default.twistedkv", self.refusal(name="m1"))
+        self.assertIn("--data-dir=default.twistedkv", self.refusal(name="m1", import_etcd="old"))
+        self.successResultOf(self.start(name="m1", data_dir="m1.twistedkv"))
+
+    def test_name_that_was_dropped(self) -> None:
+        self.put("m1.twistedkv/twistedkv.db")
+        self.assertIn("--data-dir=m1.twistedkv", self.refusal())
+
+    def test_log_in_another_directory(self) -> None:
+        """The WAL does not depend on the name, but the database and the CA do."""
+        self.put("m1.twistedkv/twistedkv.db")
+        WAL.create(Path("log/wal"), b"", keyring=None).close()
+        self.assertIn("--data-dir=m1.twistedkv", self.refusal(name="m2", wal_dir="log"))
+
+    def test_restart(self) -> None:
+        self.put("m2.twistedkv/twistedkv.db")
+        WAL.create(Path("m1.twistedkv/wal"), b"", keyring=None).close()
+        self.successResultOf(self.start(name="m1"))
 
     def test_data_of_an_etcd(self) -> None:
         """The same for the default directory of etcd, which this member does not use."""
         self.put("m1.etcd/member/snap/db", DATABASE)
-        (warning,) = self.warnings()
-        self.assertIn("--import-etcd=m1.etcd", warning)
+        self.assertIn("--import-etcd=m1.etcd", self.refusal(name="m1"))
+        check_no_former_directory(Path("m1.twistedkv"), (), imports=True)
+
+    def test_stopped_members_of_the_same_cluster(self) -> None:
+        self.put("m2.twistedkv/twistedkv.db")
+        cluster = "m1=https://127.0.0.1:2380,m2=https://127.0.0.1:2480"
+        self.successResultOf(self.start(name="m1", initial_cluster=cluster))
+        self.successResultOf(self.start(name="m3", initial_cluster_state="existing"))
 
     def test_running_neighbours(self) -> None:
-        """Members that run in the same working directory, as those of a Procfile do, are no reason to warn."""
+        """Members may run in the same working directory, as those of a Procfile do."""
         self.put("m2.twistedkv/twistedkv.db")
         other = DataDirectory(Path("m2.twistedkv"))
         other.claim()
@@ -204,6 +226,7 @@ class OtherNamesTests(_Case):
         with self.put("m3.etcd/member/snap/db", DATABASE).open("rb") as database:
             fcntl.flock(database, fcntl.LOCK_EX)
             self.put("m4.twistedkv/lock", b"")  # has never had data
-            self.assertEqual(self.warnings(), [])
+            self.successResultOf(self.start(name="m1"))
+        self.assertIn("m3.etcd", self.refusal(name="m5"))
         other.release()
-        self.assertEqual(len(self.warnings()), 2)
+        self.assertIn("m2.twistedkv", self.refusal(name="m5"))
