@@ -27,6 +27,10 @@ _S3_VARIABLES: Final = (
     *("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION", "AWS_DEFAULT_REGION"),
     *("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_CA_BUNDLE"),
 )
+_SET_BY_UNIT: Final = {
+    **dict.fromkeys(("TWISTEDKV_DATA_DIR", "ETCD_DATA_DIR", "data-dir"), layout.DATA_DIRECTORY),
+    **{prefix + name: layout.CONFIG_FILE for prefix in ("TWISTEDKV_", "ETCD_") for name in ("CONFIG_FILE", "CONFIG")},
+}
 _JOIN: Final = "TWISTEDKV_JOIN"
 _EDITED: Final = "`tkv setup` does not change an edited file, so edit it, or move it away"
 _RESTART: Final = "edit that file, and then run `sudo tkv setup` and `sudo systemctl restart twistedkv`"
@@ -85,8 +89,10 @@ def resolve(backup_dir: str, member_flags: Mapping[str, str], environment: Mappi
         flags["config-file"] = str(layout.CONFIG_FILE)
     else:
         flags |= {"backup-dir": backup_dir, "encryption-key-file": str(layout.KEY_FILE)}
+    _check_not_overridden(environment)
+    empty = {name: "" for name, value in variables_in(layout.MEMBER_VARIABLES_FILE).items() if not (value or has_data)}
     # The options are passed as flags, so that errors name the flags.
-    config = load_config({**flags, **member_flags}, variables | variables_in(layout.S3_VARIABLES_FILE))
+    config = load_config({**flags, **member_flags}, empty | variables | variables_in(layout.S3_VARIABLES_FILE))
     # Without these options, the variables in root's shell may have nothing to do with the backups.
     may_change = config.backup_dir.startswith(SCHEME) and (backup_dir or "join" in member_flags)
     return MemberSetup(config, has_data, text, variables, _s3_variables(environment if may_change else {}))
@@ -100,6 +106,18 @@ def variables_in(path: Path, warn: Callable[[str], object] = lambda _: None) -> 
         return {}
     except ValueError as error:
         raise InstallError(f"{path}: {error}") from None
+
+
+def _check_not_overridden(environment: Mapping[str, str]) -> None:
+    """Refuse the settings that the flags in the unit would silently override."""
+    places = {str(path): variables_in(path) for path in (layout.MEMBER_VARIABLES_FILE, layout.S3_VARIABLES_FILE)}
+    places[str(layout.CONFIG_FILE)] = read_file(KNOWN, str(layout.CONFIG_FILE)) if layout.CONFIG_FILE.exists() else {}
+    places["your environment"] = {"TWISTEDKV_DATA_DIR": environment.get("TWISTEDKV_DATA_DIR", "")}
+    for place, settings in places.items():
+        for name, used in _SET_BY_UNIT.items():
+            if (text := settings.get(name)) and Path(text) != used:
+                hint = f"remove {name}; to keep the data on another disk, mount that at {PRIVATE_DATA_DIRECTORY}"
+                raise InstallError(f"{place} sets {name} to {text}, but the service always uses {used}", hint)
 
 
 def _has_data(directory: Path) -> bool:

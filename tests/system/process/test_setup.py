@@ -44,6 +44,19 @@ class SetupTests(HostsCase):
         self.a.run("echo TWISTEDKV_NAME=a > /etc/default/twistedkv")
         self.assert_refused(self.a, FIRST, "TWISTEDKV_ADDRESS")
 
+    def test_settings_that_the_unit_would_override_are_refused(self):
+        member = "TWISTEDKV_NAME=a TWISTEDKV_ADDRESS=" + self.a.address
+        for line in ("TWISTEDKV_DATA_DIR=/srv/kv", "ETCD_DATA_DIR=/srv/kv", "TWISTEDKV_CONFIG_FILE=/etc/kv.toml"):
+            self.a.run(f"printf '%s\\n' {member} {line} > /etc/default/twistedkv")
+            self.assert_refused(self.a, FIRST, line.partition("=")[0])
+        self.a.run(f"printf '%s\\n' {member} TWISTEDKV_JOIN= > /etc/default/twistedkv")
+        self.assert_refused(self.a, FIRST, "TWISTEDKV_JOIN")
+        self.a.run(f"printf '%s\\n' {member} TWISTEDKV_DATA_DIR=/var/lib/twistedkv/ > /etc/default/twistedkv")
+        self.assert_refused(self.a, f"TWISTEDKV_DATA_DIR=/srv/kv {TKV} setup --backup-dir=/mnt/backups", "/srv/kv")
+        self.a.run(FIRST)
+        self.a.run("""echo 'data-dir = "/srv/kv"' >> /etc/twistedkv.d/cluster.toml""")
+        self.assert_refused(self.a, SETUP, "data-dir")
+
     def use_python(self, home, *, command="ln -s"):
         """Base the environment on the Python in the directory ``home``."""
         self.a.run(f"rm /opt/twistedkv/bin/python; {command} {home}/{Path(PYTHON).name} /opt/twistedkv/bin/python")
