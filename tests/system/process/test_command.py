@@ -87,15 +87,15 @@ class StartTests(_Case):
             self.assertIn("--listen-client-urls=URLS", result.stdout)
 
     def test_changed_name(self) -> None:
-        """If the name was changed, the member starts with a warning about the data under the old name."""
+        """If the name was changed, the member does not start, and names the data under the old name."""
         variables = {"ETCD_NAME": "m1"}
         server = CommandProcess(Path(self.mktemp()), [each for each in _PLAIN if "@D" not in each], variables)
-        self.addCleanup(server.stop)
         (server.directory / "default.twistedkv").mkdir()
         (server.directory / "default.twistedkv" / "twistedkv.db").touch()
-        server.start()
-        (warning,) = server.warnings()
-        self.assertIn("there is data in default.twistedkv", warning)
+        result = server.run_to_end()
+        self.assertEqual(result.returncode, 2)
+        self.assertIn("--data-dir=default.twistedkv", result.stderr)
+        self.assertFalse((server.directory / "m1.twistedkv").exists())
 
 
 class OptionTests(_Case):
