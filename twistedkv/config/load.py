@@ -91,8 +91,8 @@ def _with_empty_join(config: Config, gathered: Mapping[str, RawSetting], environ
     if not source or is_chosen or config.force_new_cluster or os.path.exists(config.wal_directory):
         return config
     refusal = (
-        f"{source} is empty: pass the token from `tkv member invite`, or add --initial-cluster-state=new to start a "
-        "new cluster"
+        f"{source} is empty: pass the token from `tkv member invite`; to start a new cluster, remove it or add "
+        "--initial-cluster-state=new"
     )
     if not config.log_in_storage:
         raise ConfigError(refusal)

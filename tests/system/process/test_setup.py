@@ -49,8 +49,6 @@ class SetupTests(HostsCase):
         for line in ("TWISTEDKV_DATA_DIR=/srv/kv", "ETCD_DATA_DIR=/srv/kv", "TWISTEDKV_CONFIG_FILE=/etc/kv.toml"):
             self.a.run(f"printf '%s\\n' {member} {line} > /etc/default/twistedkv")
             self.assert_refused(self.a, FIRST, line.partition("=")[0])
-        self.a.run(f"printf '%s\\n' {member} TWISTEDKV_JOIN= > /etc/default/twistedkv")
-        self.assert_refused(self.a, FIRST, "TWISTEDKV_JOIN")
         self.a.run(f"printf '%s\\n' {member} TWISTEDKV_DATA_DIR=/var/lib/twistedkv/ > /etc/default/twistedkv")
         self.assert_refused(self.a, f"TWISTEDKV_DATA_DIR=/srv/kv {TKV} setup --backup-dir=/mnt/backups", "/srv/kv")
         self.a.run(FIRST)
@@ -94,7 +92,9 @@ class SetupTests(HostsCase):
     def test_empty_options_are_unset(self):
         self.a.run("cat > /etc/default/twistedkv", "TWISTEDKV_NAME=a\nTWISTEDKV_JOIN=\nTWISTEDKV_ADDRESS=\n")
         self.assert_refused(self.a, FIRST, "TWISTEDKV_ADDRESS")
-        self.a.run(f"echo TWISTEDKV_ADDRESS={self.a.address} >> /etc/default/twistedkv; {FIRST}")
+        self.a.run(f"echo TWISTEDKV_ADDRESS={self.a.address} >> /etc/default/twistedkv")
+        self.assert_refused(self.a, FIRST, "TWISTEDKV_JOIN")  # An empty token needs a choice of the cluster.
+        self.a.run(f"echo TWISTEDKV_INITIAL_CLUSTER_STATE=new >> /etc/default/twistedkv; {FIRST}")
 
     def test_password_command_has_the_path_of_a_service(self):
         """The command runs before the connection to the database fails."""
