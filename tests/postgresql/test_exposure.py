@@ -12,6 +12,7 @@ from tests.support.servers.launchers.postgresql import UNSAFE, Server, connect
 from tests.support.servers.launchers.processes import free_ports
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError
+from twistedkv.storage.postgresql import libpq
 from twistedkv.storage.postgresql.libpq import complete
 
 
@@ -61,6 +62,44 @@ class VerificationTests(SynchronousTestCase):
         self.assertIn("sslmode=disable", refusal(url))
         self.assertEqual(refusal(f"{url}?sslmode=disable"), "")
 
+        ca, wrong = self.turn_on_tls(server)
+        for unverified in (url, f"{url}?sslrootcert={wrong.certificate}"):
+            self.assertIn("set sslrootcert", refusal(unverified))
+        self.assertEqual(refusal(f"{url}?sslrootcert={ca.certificate}"), "")
+
+    def test_cas_of_the_system(self):
+        """They verify the certificate and the name, also on this machine. OpenSSL's variables replace them."""
+        (port,) = free_ports(1)
+        server = Server(f"{UNSAFE} -c listen_addresses=127.0.0.1 -p {port}")
+        self.addCleanup(server.remove)
+        ca, wrong = (str(each.certificate) for each in self.turn_on_tls(server))
+        plain = f"postgresql://twistedkv@127.0.0.1:{port}/postgres"
+        url = f"{plain}?sslrootcert=system"
+        names = ("SSL_CERT_FILE", "SSL_CERT_DIR", "PGSSLMODE", "PGSSLROOTCERT")
+        self.addCleanup(os.environ.update, {name: os.environ.pop(name) for name in names if name in os.environ})
+        for storage, trusted, variables, is_accepted in (
+            (url, ca, {}, True),
+            (url, wrong, {}, False),
+            (url.replace("127.0.0.1", "localhost"), ca, {}, False),
+            (f"{url}&sslmode=verify-full", ca, {}, True),
+            (f"{url}&sslmode=require", ca, {}, False),
+            (url, ca, {"PGSSLMODE": "verify-ca"}, False),
+            (plain, ca, {"PGSSLROOTCERT": "system"}, True),
+            (plain, wrong, {"PGSSLROOTCERT": "system"}, False),
+            (url, wrong, {"SSL_CERT_FILE": ca}, True),
+            (url, ca, {"SSL_CERT_FILE": wrong}, False),
+            (url, ca, {"SSL_CERT_DIR": self.mktemp()}, False),
+        ):
+            self.patch(libpq, "SYSTEM_CAS", (self.mktemp(), trusted))
+            os.environ.update(variables)
+            try:
+                self.assertEqual(not refusal(storage), is_accepted, (storage, trusted, variables))
+            finally:
+                for name in variables:
+                    del os.environ[name]
+
+    def turn_on_tls(self, server):
+        """Give the server a certificate for 127.0.0.1. Returns its CA, and another one."""
         ours, other = (Path(self.mktemp()).absolute() for _ in range(2))
         ca, wrong = authority(ours), authority(other)
         pair = signed_pair(ca, ours / "server", "127.0.0.1")
@@ -70,9 +109,7 @@ class VerificationTests(SynchronousTestCase):
         server.stop()
         server.configure("postgresql.auto.conf", "ssl = on")
         server.start()
-        for unverified in (url, f"{url}?sslrootcert={wrong.certificate}"):
-            self.assertIn("set sslrootcert", refusal(unverified))
-        self.assertEqual(refusal(f"{url}?sslrootcert={ca.certificate}"), "")
+        return ca, wrong
 
 
 class DefaultPrivilegesTests(SynchronousTestCase):

@@ -37,6 +37,14 @@ TIME_LIMITS: Final = {
     "keepalives_count": "3",
     "tcp_user_timeout": "10000",
 }
+# For sslrootcert=system. The OpenSSL in psycopg's wheel looks in a directory that does not exist, and Python's may have
+# its own CAs.
+SYSTEM_CAS: Final = (
+    "/etc/ssl/certs/ca-certificates.crt",  # Debian, Ubuntu, Alpine, Arch
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",  # Fedora, RHEL
+    "/etc/ssl/ca-bundle.pem",  # SUSE
+    "/etc/ssl/cert.pem",  # macOS
+)
 _ADDRESS: Final = ("host", "hostaddr", "port")
 
 # A failed login has no SQLSTATE. libpq puts two spaces after the severity of a server's message, in all languages.
@@ -232,6 +240,10 @@ def complete(parameters: Mapping[str, str]) -> dict[str, str]:
     is_local = all(_is_local(address or host) for address, host in hosts)
     if not is_local and found.get("sslmode") == "prefer" and "PGSSLMODE" not in os.environ:
         completed.setdefault("sslmode", "verify-full")
+    # libpq itself refuses a weaker mode, and lets OpenSSL read the variables.
+    uses_system = (found.get("sslrootcert"), found.get("sslmode")) == ("system", "verify-full")
+    if uses_system and pq.__impl__ == "binary" and not any(map(os.environ.get, ("SSL_CERT_FILE", "SSL_CERT_DIR"))):
+        completed.update(sslrootcert=next(filter(os.path.isfile, SYSTEM_CAS), "system"), sslmode="verify-full")
     return completed
 
 
