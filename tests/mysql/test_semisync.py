@@ -29,7 +29,7 @@ SOURCE, REPLICA = ("source", "replica") if MYSQLD else ("master", "slave")
 PREFIX = f"rpl_semi_sync_{SOURCE}"
 NEVER_MS = 4_000_000_000
 WAITING = "SELECT id FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync%'"
-SUSPENDED, RESUMED = "without waiting for a replica", "only when a replica has them"
+SUSPENDED = "without waiting for a replica"
 
 
 @cache
@@ -169,23 +169,31 @@ class SemiSyncTests(SynchronousTestCase):
         self.assertEqual(self.times_logged(SUSPENDED), 0)
 
     def test_timeout(self) -> None:
-        """Writes go on. The log says so once, and says when they wait again."""
+        """No write is acknowledged after the server has stopped waiting, until a replica has caught up."""
         self.wal.confirm_owner()
         self.configure(timeout=1)
-        for index in (1, 2):
-            self.append(index).result(WAIT_S)
-        self.assertEqual((self.times_logged(SUSPENDED), self.times_logged(RESUMED)), (1, 1))
+        for _ in range(2):
+            self.assert_fails(self.append(1))
         self.configure(timeout=NEVER_MS)
         self.start_replica()
+        self.append(1).result(WAIT_S)
+
+    def test_timeout_of_another_program(self) -> None:
+        """The server then does not wait for the member's commits either."""
         self.wal.confirm_owner()
-        self.assertEqual(self.times_logged(RESUMED), 2)
+        self.configure(timeout=1)
+        self.scratch.execute("CREATE TABLE other (number int)")
+        self.assert_fails(self.append(1))
 
     def test_timeout_at_a_start(self) -> None:
-        """The member starts, and warns of the setting."""
+        """No process takes over the log, until the operator gives up the replica."""
         self.configure(timeout=1)
         self.wal.close()
+        owner = self.scratch.execute("SELECT * FROM raft_log_owner")
+        self.assertRaises(BackendError, self.location.open)
+        self.assertEqual(self.scratch.execute("SELECT * FROM raft_log_owner"), owner)
+        self.configure(enabled="OFF")
         self.location.open()[0].close()
-        self.assertEqual(self.times_logged("becomes asynchronous"), 1)
 
     def test_server_does_not_wait_without_replicas(self) -> None:
         """Writes go on, and the log names the setting."""

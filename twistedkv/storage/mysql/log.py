@@ -82,8 +82,6 @@ class MySQLWithLog(MySQL, LogDialect):
             return False
         connection.semi_sync = SemiSync(connection, self._report)
         connection.semi_sync.refresh()
-        if wait_s:
-            connection.semi_sync.warn_of_timeout(self.display_url)
         return True
 
     def _refuse_namesake(self, connection: MySQLSession) -> None:

@@ -3,7 +3,8 @@
 The server reports success however the wait for a replica ends. MariaDB ends it at a ``KILL QUERY``, even at that of
 another session that leads the group commit, and both servers end it when they shut down. The only trace is a counter
 for the whole server, so it is read after each commit. If it has changed while the server claims to wait for replicas,
-the commit counts as failed, although the counter may have changed for another program's commit.
+the commit counts as failed, although the counter may have changed for another program's commit. Commits also fail
+from the server's timeout, by default 10 seconds, until a replica has caught up, because the server does not wait then.
 
 Sources: ``commit_trx`` in MariaDB's ``sql/semisync_master.cc``, and ``commitTrx`` in MySQL's
 ``plugin/semisync/semisync_source.cc``.
@@ -16,22 +17,15 @@ from math import inf
 from time import monotonic
 from typing import Any, Final
 
-from twisted.logger import Logger
-
 from twistedkv.storage.sql.log.replication import ReplicationMode, ReplicationReport
 
 NOTICE_S: Final = 1.0  # How long it may go unnoticed that semi-synchronous replication was turned on.
-# A timeout at least this long means that the operator wants no fallback to asynchronous replication.
-LONG_TIMEOUT_MS: Final = 86_400_000
 
 # SHOW GLOBAL STATUS has the same values, but adds up the counters of all sessions first.
 _STATUS: Final = "SHOW STATUS LIKE 'Rpl_semi_sync_%'"
 _COUNTERS: Final = "SHOW STATUS LIKE 'Rpl_semi_sync_%_tx'"  # This takes half as long as _STATUS.
-_VARIABLES: Final = "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync_%'"
 # The names have "source" since MySQL 8.0.26.
 _NAME: Final = re.compile("(?P<prefix>rpl_semi_sync_(?:master|source))_(?P<rest>.*)")
-
-_log = Logger()
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,17 +74,6 @@ class SemiSync:
         self._counters = _Counters()
         self._read_s = -inf
 
-    def warn_of_timeout(self, database: str) -> None:
-        """Log a warning with advice if the server could fall back to asynchronous replication."""
-        variables = _Values(self._session.execute(_VARIABLES))
-        if self._has_binlog and variables.get("enabled") == "ON" and int(variables["timeout"]) < LONG_TIMEOUT_MS:
-            _log.warn(
-                "{database}: semi-synchronous replication becomes asynchronous when no replica answers in time, and a "
-                "failover can then lose acknowledged writes; set {prefix}_timeout very high",
-                database=database,
-                prefix=variables.prefix,
-            )
-
     def refresh(self) -> None:
         """Read the server's state while this session has no unchecked commit."""
         if self._may_be_set_up():
@@ -124,7 +107,7 @@ class SemiSync:
         self._report.note(self._replication, reason)
 
     def _interpret(self, status: _Values) -> tuple[ReplicationMode, str]:
-        """Whether commits wait, and if not, why."""
+        """Whether commits wait, and if not, why. Raises OperationalError unless the operator has chosen that."""
         is_on, prefix = status.get("status") == "ON", status.prefix
         if is_on and status["clients"] != "0":
             return ReplicationMode.SYNCHRONOUS, ""
@@ -140,9 +123,9 @@ class SemiSync:
             return ReplicationMode.SUSPENDED, f"replicas are missing or behind; start them, or turn on {waits_alone}"
         if is_on:
             return ReplicationMode.SYNCHRONOUS, ""
-        return (
-            ReplicationMode.SUSPENDED,
-            f"no replica has answered in time; start one, or set {prefix}_timeout very high",
+        raise self._session.OperationalError(
+            "no semi-synchronous replica has answered in time, so a failover could lose writes; start one, or turn off "
+            f"{prefix}_enabled"
         )
 
     def _variable(self, name: str) -> bool:
