@@ -11,6 +11,7 @@ from tests.support.programs import require
 from tests.support.servers.cases.case import ServerCase
 from tests.support.servers.cases.owncertificates import OwnCertificatesProcess
 from tests.support.servers.cases.standby import standby_options
+from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.postgresql import Server
 from tests.support.servers.launchers.processes import HANG_S
 from twistedkv.client import Client, Key
@@ -78,6 +79,24 @@ class ClientTests(StandbyCase):
         for arguments in (["put", "a", "1"], ["get", "a"]) * 4:
             command = [require("etcdctl", package="etcd-client"), *arguments]
             subprocess.run(command, env=environment, capture_output=True, timeout=HANG_S, check=True)
+
+
+class LostWritesTests(StandbyCase):
+    def test_no_takeover(self) -> None:
+        """A standby that has seen a write does not serve from a server that lacks it, although it has never served."""
+        active, standby, database = self.pair.active, self.pair.standby, self.pair.database
+        database.save()
+        client = self.client(active)
+        until("a write succeeds", lambda: client.call(pb.PutRequest(key=b"a")).code == 0)
+        index = client.call(pb.StatusRequest()).message.raftAppliedIndex
+        record = standby.directory / "data" / "twistedkv.db.index"
+        until("the standby has seen it", lambda: record.exists() and int(record.read_text().split()[-1]) >= index)
+        standby.pause()
+        active.kill9()
+        database.go_back()
+        standby.resume()
+        self.assertEqual(standby.wait_for_end(HANG_S), 1)
+        self.assertIn(str(record), standby.log_tail())
 
 
 class SuspendedProcessTests(SuspendedProcessMixin, StandbyCase):

@@ -12,6 +12,7 @@ from twisted.logger import Logger
 
 from twistedkv.app.data import checks
 from twistedkv.app.data.bootstrap import check_can_be_alone, plan_from_database
+from twistedkv.app.data.lastindex import check_index
 from twistedkv.app.data.urls import former_storage, recorded_storage
 from twistedkv.app.data.wal import choose_location, delete_moved_wal, find_wal
 from twistedkv.app.platform import Platform
@@ -274,12 +275,15 @@ class StorageService(Service):
     # --- checking, and what follows when all checks have passed ----------------------------------------
 
     def _check(self, loaded: LoadedState, open_wal: _OpenWAL) -> None:
-        config, recovered = self._config, open_wal.recovered
+        config, recovered, identity = self._config, open_wal.recovered, Metadata.FromString(open_wal.recovered.metadata)
         checks.check_not_forgotten(config, loaded.meta, recovered)
         checks.check_owner(config, loaded.meta, recovered, open_wal.location)
         checks.check_continues(config, loaded.meta, recovered)
+        if config.log_in_storage:  # The database is ahead of the WAL while a snapshot is being installed.
+            last = max(recovered.last_index, loaded.applied_meta.index)
+            check_index(config.data_dir, identity.History, last, is_forced=config.force_new_cluster)
         if config.force_new_cluster:
-            check_can_be_alone(config, loaded, recovered, Metadata.FromString(recovered.metadata).NodeID)
+            check_can_be_alone(config, loaded, recovered, identity.NodeID)
         self._check_ports()
 
     def _check_ports(self) -> None:

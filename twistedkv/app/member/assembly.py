@@ -233,9 +233,7 @@ class _Assembly:
         self._managed.confirmer.serve(site)
         tree.add("peer-port", PeerPortService(config, self._peers, site.answer, storage.remotes))
         if config.log_in_storage:
-            last_index = LastIndex(config.data_dir, lambda: applier.applied_index, storage.worker, self._reactor)
-            last_index.warn_if_older(storage.contents.recovered.last_index)
-            tree.add("last-index", last_index)
+            tree.add("last-index", LastIndex(config.data_dir, storage.contents, applier, storage.worker, self._reactor))
         storage.contents.recovered.entries.clear()  # Otherwise they would stay in memory after Raft has dropped them.
         tree.add("raft", RaftService(member, on_stopping=storage.limit_waiting))
         tasks = BackgroundTasks(member)

@@ -18,6 +18,7 @@ from twisted.logger import Logger
 
 from twistedkv.api.rest.site import NoHandlers
 from twistedkv.api.standby import StandbyEndpoints, refused_methods
+from twistedkv.app.data.lastindex import save_index
 from twistedkv.app.data.preloader import KeyPreloader
 from twistedkv.app.data.urls import without_password
 from twistedkv.app.data.wal import wal_database
@@ -28,9 +29,10 @@ from twistedkv.errors import NotServingError
 from twistedkv.scheduling.periodic import PeriodicCall
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.repeatederror import RepeatedError
+from twistedkv.server.ids import META_HISTORY
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.state.apply import META_INSTALLED
+from twistedkv.state.apply import META_APPLIED_INDEX, META_INSTALLED
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.encryption.database import PLAIN, needed_keys, open_rows
 from twistedkv.storage.encryption.sources import keyring_of
@@ -84,8 +86,11 @@ class StandbyService(Service):
         self._metrics = metrics
         self._on_waiting = on_waiting
         self._share_authority = share_authority
-        self._replica = KeyReplica(database, config.value_cache_bytes, META_INSTALLED, self._decryption)
+        self._replica = KeyReplica(database, config.value_cache_bytes, META_INSTALLED, self._decryption, self._record)
         self._standby = Standby(LockMonitor(database), StorageWorker(reactor, "standby"), reactor, self._begin_waiting)
+
+    def _record(self, meta: Mapping[bytes, bytes]) -> None:
+        save_index(self._config.data_dir, meta.get(META_HISTORY, b""), int(meta.get(META_APPLIED_INDEX, b"0")))
 
     def _decryption(self, meta: Mapping[bytes, bytes]) -> Decrypt:
         keyring = keyring_of(self._config)  # Read the keys again, because the active process may have got a new key.

@@ -1,29 +1,56 @@
 """The record of the applied index in the data directory."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.logs import logged_warnings
 from tests.support.members.station import HeldWorker
-from twistedkv.app.data.lastindex import INTERVAL_S, STOP_S, LastIndex
+from twistedkv.app.data.checks import MismatchError
+from twistedkv.app.data.lastindex import INTERVAL_S, STOP_S, LastIndex, check_index, save_index
+
+HISTORY = b"history"
 
 
 class LastIndexTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.clock, self.thread, self.directory = Clock(), HeldWorker(), Path(self.mktemp())
         self.directory.mkdir()
-        self.task = LastIndex(self.directory, lambda: 7, self.thread, self.clock)
+        self.wal, self.applier = SimpleNamespace(last_index=9), SimpleNamespace(applied_index=7)
+        storage = SimpleNamespace(history=HISTORY, wal=self.wal)
+        self.task = LastIndex(self.directory, storage, self.applier, self.thread, self.clock)
         self.task.startService()
 
     def assert_saved(self) -> None:
-        """A log that ends before the applied index causes a warning, and one that has the index does not."""
-        warnings = logged_warnings(self)
-        self.task.warn_if_older(7)
-        self.assertEqual(warnings, [])
-        self.task.warn_if_older(6)
-        self.assertEqual(len(warnings), 1)
+        """A log that ends before the applied index is refused, and one that has the index is not."""
+        check_index(self.directory, HISTORY, 7, is_forced=False)
+        self.assertRaises(MismatchError, check_index, self.directory, HISTORY, 6, is_forced=False)
+
+    def test_entries_that_only_other_members_have_written(self) -> None:
+        """A crash loses them from this member's log, which is no fault of the database."""
+        self.applier.applied_index, self.wal.last_index = 8, 7
+        self.clock.advance(INTERVAL_S)
+        self.assert_saved()
+
+    def test_a_lower_index_is_not_saved(self) -> None:
+        """A standby also reads the database after it has lost writes."""
+        for index in (7, 3):
+            save_index(self.directory, HISTORY, index)
+        self.assert_saved()
+
+    def test_another_log(self) -> None:
+        """The record from before a restore of a backup does not count, and is replaced."""
+        save_index(self.directory, b"former", 100)
+        check_index(self.directory, HISTORY, 1, is_forced=False)
+        self.clock.advance(INTERVAL_S)
+        self.assert_saved()
+
+    def test_a_forced_start(self) -> None:
+        """It accepts the loss, also for later starts."""
+        self.clock.advance(INTERVAL_S)
+        for is_forced in (True, False):
+            check_index(self.directory, HISTORY, 1, is_forced=is_forced)
 
     def test_a_failed_write_is_repeated(self) -> None:
         """A failed write is repeated even if the index has not changed since."""

@@ -67,6 +67,7 @@ class KeyReplica:
         limit_bytes: see :class:`~twistedkv.storage.mvcc.index.KeyIndex`.
         installed: the key of the record that changes when a snapshot replaces all rows.
         decryption: returns the function for the rows of a database with these records in ``Bucket.META``.
+        on_meta: is called with these records whenever they have been read.
     """
 
     def __init__(
@@ -75,7 +76,9 @@ class KeyReplica:
         limit_bytes: int,
         installed: bytes,
         decryption: Callable[[Mapping[bytes, bytes]], Decrypt] = lambda meta: lambda rows: rows,
+        on_meta: Callable[[Mapping[bytes, bytes]], None] = lambda meta: None,
     ) -> None:
+        self._on_meta = on_meta
         self._decryption = decryption
         self._dialect = dialect
         self._limit_bytes = limit_bytes
@@ -177,6 +180,7 @@ class KeyReplica:
         if version != VERSION:
             raise ReplicaError(f"{self._dialect.display_url}: another release uses the database")
         records = read_records(self._dialect, connection, Bucket.META)
+        self._on_meta(records)
         revision = int(records.get(META_REVISION, b"1"))
         compacted, swept = (int(records.get(name, b"-1")) for name in (META_COMPACTED, META_COMPACTION_DONE))
         return _Content(
