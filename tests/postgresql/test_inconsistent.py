@@ -10,3 +10,12 @@ from twistedkv.storage.backend import Backend
 class InconsistentTablesTests(ServerInconsistentTablesCases, OnPostgreSQL, RepairCase):
     def make_backend(self) -> Backend:
         return open_backend(self.storage, "")  # with the dialect that reads the log
+
+    def test_invalid_indexes(self) -> None:
+        """An invalid index does not count, even that of a primary key. An operator's own one is no fault."""
+        self.begin()
+        self.execute("CREATE INDEX mine ON revisions (lease)")
+        for faults, index in enumerate(("mine", "key_revisions_head", "bucket_meta_pkey")):
+            self.execute(f"UPDATE pg_index SET indisvalid = false WHERE indexrelid = '{index}'::regclass")
+            self.assertEqual(self.faults(), faults)
+        self.assert_incomplete(2)

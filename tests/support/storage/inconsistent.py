@@ -90,6 +90,38 @@ class InconsistentTablesCases(OnDatabase):
             self.assertGreater(self.faults(), 0)
             self.assertRaises(DamagedError, self.copy)
 
+    def remove_keys(self, table: str) -> None:
+        """Replace a table with a copy that has its rows, but no keys and indexes."""
+        cascade = "" if self.storage.startswith("sqlite") else "CASCADE"
+        self.execute(f"DROP TABLE {table} {cascade}", f"CREATE TABLE {table} AS SELECT * FROM new_{table}")
+
+    def assert_incomplete(self, faults: int) -> None:
+        self.assertEqual(self.faults(), faults)
+        self.assertIsInstance(self.refusal(), BackendError)
+        self.assertEqual(self.machine.replacements, 0)
+
+    def test_missing_keys(self) -> None:
+        """A start and a check find each table without its key. Nothing is repaired, as a restore may be running."""
+        self.begin()
+        self.remove_keys("bucket_meta")
+        self.assert_incomplete(1)
+        self.assertRaises(BackendError, self.copy)
+        for table in TABLES:
+            self.remove_keys(table)
+        self.assert_incomplete(len(TABLES) + 1)  # revision_times also has an index
+        self.execute("DELETE FROM schema_version")
+        self.assertNotIsInstance(self.assertRaises(BackendError, self.load), DamagedError)
+
+    def test_missing_index(self) -> None:
+        """An index counts under any name, and further ones do no harm."""
+        self.begin()
+        table = " ON revision_times" if self.storage.startswith("mysql") else ""
+        self.execute(f"DROP INDEX revision_times_second{table}", "CREATE INDEX mine ON revision_times (revision)")
+        self.assert_incomplete(1)
+        self.execute("CREATE INDEX renamed ON revision_times (second)")
+        self.assertEqual(self.faults(), 0)
+        self.start()
+
     def test_tables_of_another_moment(self) -> None:
         """A start, a check and a copy find older and newer tables, and accept both moments as a whole."""
         self.begin()
@@ -215,6 +247,15 @@ class ServerInconsistentTablesCases(InconsistentTablesCases):
         backend._disconnect()
         self.restore("open", RECORDS)
         self.assertRaises(MixedStateError, backend.size)
+
+    def test_log_without_its_key(self) -> None:
+        """The member does not even register as the owner of the log."""
+        self.begin({"log-in-storage": "true"})
+        self.save("new", ["raft_log"])
+        self.remove_keys("raft_log")
+        owner = self.select("SELECT * FROM raft_log_owner")
+        self.assert_incomplete(1)
+        self.assertEqual(self.select("SELECT * FROM raft_log_owner"), owner)
 
     def test_log_of_another_moment(self) -> None:
         """A log that was cut heals nothing, even if the other tables cannot be opened."""

@@ -48,6 +48,11 @@ def create_version_1(engine: Engine) -> None:
             table.to_metadata(before, name=name)
     with engine.connect() as connection, connection.begin():
         before.create_all(connection)
+        if engine.dialect.name == "postgresql":
+            connection.execute(text("ALTER TABLE key_revisions DROP CONSTRAINT key_revisions_pkey"))
+            connection.execute(
+                text("CREATE INDEX key_revisions_head ON key_revisions (substring(key, 1, 1024), revision)")
+            )
         for statement in NARROW_INDEX:
             connection.execute(text(statement))
         connection.execute(insert(schema_version).values(version=1))
@@ -125,6 +130,15 @@ class MigrationCases(OnDatabase):
             connection.execute(text("CREATE TABLE revision_times (id integer)"))
         error = self.assertRaises(BackendError, self.make_backend().open)
         self.assertRegex(str(error), "another program .* revision_times;")
+
+    def test_version_1_lacks_a_key(self) -> None:
+        """That is found under the table's former name, and nothing is migrated."""
+        self.create_version_1()
+        self.execute("CREATE TABLE copy AS SELECT * FROM meta", "DROP TABLE meta", "ALTER TABLE copy RENAME TO meta")
+        with self.make_backend().reading() as reader:
+            self.assertEqual(len(reader.missing_keys()), 1)
+        self.assertRaises(BackendError, self.make_backend().open)
+        self.assertEqual(self.select("SELECT version FROM schema_version"), [(1,)])
 
     def test_killed(self) -> None:
         """If a process is killed while it migrates, the next start finds the old tables, and migrates them."""

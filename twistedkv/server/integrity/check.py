@@ -81,6 +81,8 @@ def _check_database(
     with backend.reading() as reader:
         for table in reader.missing_tables():
             faults.add(RepairAction.REPLACE, f"the table {table} is missing")
+        for line in reader.missing_keys():
+            faults.add(RepairAction.COMPLETE, line)
         if not faults.count:
             for line in reader.damage():
                 faults.add(RepairAction.REPLACE, line)

@@ -15,6 +15,7 @@ class RepairAction(Enum):
         "when it finds the damage, if its log or another member has the data. Otherwise, replace it with "
         "`tkv member replace NAME`; if there are no other members, restore a backup."
     )
+    COMPLETE = "Let a running restore finish, or restore the whole dump again. Without a dump, add what is missing."
     UPGRADE = "Start this member with the latest release of twistedkv."
     INDEX = "Stop the member, run `DELETE FROM key_revisions` in the database, and start it: it fills the table again."
     TIMES = (

@@ -24,6 +24,7 @@ from sqlalchemy import (
     Index,
     Join,
     LargeBinary,
+    PrimaryKeyConstraint,
     Select,
     Table,
     Text,
@@ -135,6 +136,8 @@ _END_IF_SILENT = (
 )
 _ALLOW_PAUSES = "SELECT set_config(name, '0', true) FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'"
 
+_UNUSABLE_INDEXES = """SELECT relname FROM pg_index JOIN pg_class c ON c.oid = indexrelid
+    WHERE NOT (indisvalid AND indimmediate AND indpred IS NULL) AND pg_table_is_visible(c.oid)"""
 _TRANSACTION = "SELECT mod(txid_current(), 4294967296)::text"
 _SEES_OLDER = """SELECT coalesce(max(age(id)) >= age(%(id)s::text::xid), false) FROM (
     SELECT backend_xid FROM pg_stat_activity
@@ -389,8 +392,12 @@ class PostgreSQL(SeekingDialect):
 
     def adapt(self, table: Table) -> None:
         if table.name == key_revisions.name:  # A long key would not fit into a primary key.
-            table.primary_key.ddl_if(callable_=lambda *_, **__: False)
+            table.c.key.primary_key = table.c.revision.primary_key = False
+            table.append_constraint(PrimaryKeyConstraint())
             Index("key_revisions_head", head(table.c.key), table.c.revision)
+
+    def unusable_indexes(self, connection: Connection) -> Sequence[str]:
+        return connection.exec_driver_sql(_UNUSABLE_INDEXES).scalars().all()
 
     def prepare_tables(self, connection: Connection) -> None:
         allow_copies(connection)  # This comes before a migration, whose changes a publication would prevent.

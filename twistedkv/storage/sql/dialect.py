@@ -195,6 +195,7 @@ class Dialect(ABC):
     extra = ""  # The extra of twistedkv that installs the driver. It is empty if the standard library has the driver.
     driver = ""  # The module that this extra installs.
     has_transactional_ddl = True  # If this is false, a start completes the tables that an interrupted start has left.
+    has_reflection = False  # Whether SQLAlchemy can list primary keys and indexes. Only then are they checked.
     # Whether stored_bytes() includes deleted rows. The quota then counts an estimate; see twistedkv.storage.sql.usage.
     keeps_dead_rows = False
     is_remote = False  # Whether the database is on a server, which may lose written data while the member runs.
@@ -345,6 +346,10 @@ class Dialect(ABC):
         with connection.execute(no_rows) as result:
             return set(result.keys())
 
+    def unusable_indexes(self, connection: Connection) -> Sequence[str]:
+        """The names of the indexes, also those of primary keys, that are invalid, partial or deferrable."""
+        return ()
+
     def adapt(self, table: Table) -> None:  # noqa: B027
         """Change the options or indexes of a table that is about to be created. ``table`` is a copy."""
 
@@ -494,6 +499,7 @@ class DirectDialect(Dialect):
 
     # The driver's parameter style, "qmark" or "format". Both are positional, so rows can be passed as tuples.
     paramstyle: str
+    has_reflection = True
 
     def engine_options(self) -> dict[str, Any]:
         return {"isolation_level": "AUTOCOMMIT", "paramstyle": self.paramstyle}

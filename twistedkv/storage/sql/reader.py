@@ -21,6 +21,7 @@ from twistedkv.storage.sql.schema import (
     has_schema,
     key_revisions,
     metadata,
+    missing_keys,
     raft_log,
     raft_log_owner,
     revision_times,
@@ -71,6 +72,10 @@ class SQLReader:
         if self.version >= 3:  # Later versions have the same tables.
             return sorted(metadata.tables.keys() - self._tables)
         return sorted({revisions.name, key_revisions.name, self._table_of(Bucket.META)} - self._tables)
+
+    def missing_keys(self) -> list[str]:
+        """See :func:`~twistedkv.storage.sql.schema.missing_keys`. Without them, the other methods can take hours."""
+        return list(missing_keys(self._connection))
 
     def wal(self, keyring: Keyring | None) -> RecoveredLog | None:
         """The member's WAL, if it is in this database.

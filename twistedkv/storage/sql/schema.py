@@ -7,7 +7,7 @@ needs it; see :mod:`twistedkv.storage.sql.backend`. Its entries have everything 
 listed and counted without reading ``revisions``.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from sqlalchemy import (
@@ -39,7 +39,7 @@ from sqlalchemy import (
     update,
 )
 from sqlalchemy.ext.compiler import compiles
-from sqlalchemy.schema import CreateColumn
+from sqlalchemy.schema import CreateColumn, CreateIndex
 from sqlalchemy.sql.compiler import SQLCompiler
 from sqlalchemy.sql.functions import FunctionElement
 from twisted.logger import Logger
@@ -384,6 +384,34 @@ def _is_unfinished(connection: Connection) -> bool:
     )
 
 
+def missing_keys(connection: Connection) -> Iterator[str]:
+    """Describe each primary key and index that the member's existing tables lack. Their names do not matter."""
+    if not dialect_of(connection).has_reflection:
+        return
+    inspector, unusable = inspect(connection), dialect_of(connection).unusable_indexes(connection)
+    tables = {**metadata.tables, **log_metadata.tables}
+    if not inspector.has_table(buckets[Bucket.META].name):  # The tables of records had other names before version 3.
+        tables |= {bucket.value: table for bucket, table in buckets.items()}
+    for (_, name), key in sorted(inspector.get_multi_pk_constraint(filter_names=list(tables)).items()):
+        table, missing = _adapted(connection, tables[name]), []
+        wanted = table.primary_key.columns.keys()
+        if wanted and (key["constrained_columns"] != wanted or key["name"] in unusable):
+            missing.append(f"the table {name} lacks a valid primary key ({', '.join(wanted)})")
+        for index in table.indexes:
+            columns = [part.name if isinstance(part, Column) else None for part in index.expressions]
+            if all(each["column_names"] != columns or each["name"] in unusable for each in inspector.get_indexes(name)):
+                missing.append(f"the table {name} lacks a valid index ({CreateIndex(index).compile(connection)})")
+        if missing and has_columns(connection, name, columns_of(tables[name])):  # Otherwise it is another program's.
+            yield from missing
+
+
+def check_keys(connection: Connection) -> None:
+    """Refuse :func:`missing_keys`. Nothing may be repaired, because ``pg_restore`` may still be filling the tables."""
+    for missing in missing_keys(connection):
+        advice = "let a running restore finish, or restore the whole dump again; without a dump, add what is missing"
+        raise BackendError(f"{_display_url(connection)} is incomplete: {missing}", advice=advice)
+
+
 def bring_up_to_date(
     connection: Connection, version: int = VERSION, migrations: Mapping[int, Migration] = MIGRATIONS
 ) -> None:
@@ -395,6 +423,7 @@ def bring_up_to_date(
     if not has_schema(connection):
         create_tables(connection, metadata.tables.values())
         connection.execute(insert(schema_version).values(version=version))
+    check_keys(connection)
     found = stored_version(connection, _display_url(connection))
     check_version(_display_url(connection), found, version)
     dialect_of(connection).prepare_tables(connection)

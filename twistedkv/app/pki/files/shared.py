@@ -23,7 +23,7 @@ from twistedkv.storage.backend import BackendError
 from twistedkv.storage.encryption.authority import open_authority, seal_authority
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.log.dialect import LogDialect
-from twistedkv.storage.sql.schema import authority, has_own_table, has_schema
+from twistedkv.storage.sql.schema import authority, check_keys, has_own_table, has_schema
 
 STATEMENT_TIMEOUT_S: Final = 10
 
@@ -87,7 +87,8 @@ def shared_authority(
 def _load(database: LogDialect, connection: Connection, keyring: Keyring | None) -> _Content | None:
     """The CA in the database, if there is one. Creates its table."""
     # This raises an error for the database of another program, so that nothing is created there.
-    has_schema(connection)
+    if has_schema(connection):
+        check_keys(connection)
     if not has_own_table(connection, authority.name, authority.c.keys()):
         database.create_tables(connection, [authority])
     row = connection.execute(select(authority)).fetchone()

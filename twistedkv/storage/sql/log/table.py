@@ -25,7 +25,7 @@ from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.log.rows import WALRow, replay
 from twistedkv.storage.sql.log.session import WALSession
-from twistedkv.storage.sql.schema import buckets, has_schema, raft_log, raft_log_owner
+from twistedkv.storage.sql.schema import buckets, check_keys, has_schema, raft_log, raft_log_owner
 from twistedkv.storage.wal.base import (
     DiskFullError,
     DurableWAL,
@@ -178,6 +178,7 @@ class WALTable(DurableWAL):
         connection, dialect = self._session.connect(), self._session.dialect
         if not dialect.has_wal(connection):
             raise FileNotFoundError(f"{self._name} does not contain a Raft log")
+        check_keys(connection)
         self._session.take_over()
         contents = WALContents(self._keyring)
         for row, highest in replay(dialect.wal_rows(connection), self._name, contents):
