@@ -9,6 +9,7 @@ from twistedkv.storage.sql.dialect import Dialect
 from twistedkv.storage.sql.schema import (
     VERSION,
     buckets,
+    check_keys,
     create_tables,
     has_columns,
     metadata,
@@ -61,6 +62,7 @@ def recreate_tables(dialect: Dialect) -> None:
 def _recreate(dialect: Dialect, connection: Connection) -> None:
     dialect.drop_if_damaged(connection, list(metadata.tables.values()))
     create_tables(connection, metadata.tables.values())
+    check_keys(connection)
     connection.execute(delete(schema_version))
     connection.execute(insert(schema_version).values(version=VERSION))
     # Dropping a table may drop its views. The next connection creates each view that ``view_queries`` lacks.
