@@ -47,21 +47,6 @@ class LogInStorageTests(LogInStorageCase):
         member.start()
         self.assertEqual(self.get(member, b"key"), [b"1000"])
 
-    def test_an_older_database(self) -> None:
-        """The member refuses it as often as it is started, until the operator accepts the loss."""
-        (member,) = self.start(TwistedkvProcess, options=self.options())
-        self.put(member, b"key", b"old")
-        self.database.save()
-        self.put(member, b"key", b"new")
-        member.stop()
-        self.database.go_back()
-        record = member.directory / "data" / "twistedkv.db.index"
-        for _ in range(2):
-            self.assertIn(str(record), member.run_to_end().stderr)
-        record.unlink()
-        member.start()
-        self.assertEqual(self.get(member, b"key"), [b"old"])
-
     def test_an_outage(self) -> None:
         """While the database server is down, health checks and the log say so, and later everything continues.
         The database server also decides about fsync."""

@@ -87,11 +87,13 @@ class WALInStorageTests(OneMemberCase):
         self.assertIn("schema public", self.warnings)
 
     def test_older_database(self) -> None:
-        """A database with the log that was set back is used, because that is how a dump is restored, with a warning."""
+        """A database with the log that was set back is refused at each start, until the operator accepts the loss."""
         self.serve(*self.options, put=b"first")
         self.database.save()
         self.serve(*self.options, put=b"second")
-        self.assertNotIn("older", self.warnings)
         self.database.go_back()
+        record = self.data / "twistedkv.db.index"
+        for _ in range(2):
+            self.assertIn(str(record), self.refused(*self.options))
+        record.unlink()
         self.assertEqual(self.serve(*self.options), [b"first"])
-        self.assertIn("older", self.warnings)
