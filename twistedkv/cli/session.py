@@ -134,7 +134,7 @@ def run_connected[T](work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
         if settings.discovery_srv:
             from twistedkv.cli.connections.discovery import discover  # slow to import
 
-            settings.endpoints = await discover(settings)
+            settings.endpoints = await discover(settings, reactor)
             settings.given.add("endpoints")  # This keeps a profile from replacing the discovered endpoints.
         async with open_channel(settings, reactor) as channel:
             return await work(channel)

@@ -1,18 +1,16 @@
 """The lookup of SRV records for ``--discovery-srv``, which members and ``tkv`` share.
 
-Source: etcd ``client/pkg/srv/srv.go``. ``twisted.names`` is slow to import, so import this module only when it is used.
+Source: etcd ``client/pkg/srv/srv.go``. dnspython is slow to import, so import this module only when it is used.
 """
 
-from collections.abc import Sequence
-from typing import Any, Final
+from io import StringIO
+from typing import Final
 
-from twisted.internet.defer import TimeoutError
-from twisted.internet.interfaces import IResolver
-from twisted.names.dns import Record_SRV
-from twisted.names.error import AuthoritativeDomainError, DNSNameError, DomainError, ResolverError
+from dns.exception import DNSException
+from dns.rdtypes.IN.SRV import SRV
+from dns.resolver import NXDOMAIN, NoAnswer, NoNameservers, NoResolverConfiguration, Resolver
 
-NOT_FOUND: Final = (AuthoritativeDomainError, DNSNameError)  # The server has answered that the name does not exist.
-LOOKUP_ERRORS: Final = (*NOT_FOUND, DomainError, ResolverError, TimeoutError, OSError)
+_ATTEMPTS: Final = 2  # For each name server, as in resolv.conf(5).
 
 
 def names_by_scheme(service: str, suffix: str, domain: str) -> dict[str, str]:
@@ -25,7 +23,32 @@ def names_by_scheme(service: str, suffix: str, domain: str) -> dict[str, str]:
     return {"https": f"_{service}-ssl{rest}", "http": f"_{service}{rest}"}
 
 
-async def look_up(resolver: IResolver, name: str, timeouts_s: Sequence[int]) -> list[Record_SRV]:
-    """Return the SRV records of a name, with one attempt for each timeout. Raises one of :data:`LOOKUP_ERRORS`."""
-    sections: Any = await resolver.lookupService(name, timeouts_s)
-    return [answer.payload for answer in sections[0] if isinstance(answer.payload, Record_SRV)]
+def look_up(name: str) -> list[SRV]:
+    """Return the SRV records of a name, with the system's name servers and search list. Blocks.
+
+    Raises:
+        LookupError: there are none, or the lookup has failed. The message says why.
+    """
+    reason = "no such host"
+    try:
+        resolver = system_resolver()
+        # dnspython's own search would end at a domain that fails, or that has a wildcard record of another type.
+        names = [] if name.endswith(".") else [f"{name}.{domain}" for domain in resolver.search or [resolver.domain]]
+        names.insert(0 if name.count(".") >= (resolver.ndots or 0) else len(names), name)
+        lifetime_s = _ATTEMPTS * len(resolver.nameservers) * resolver.timeout
+        for each in dict.fromkeys(text.rstrip(".") for text in names):
+            try:
+                return list(resolver.resolve(each, "SRV", lifetime=lifetime_s))
+            except (NXDOMAIN, NoAnswer, NoNameservers) as error:
+                reason = str(error) if isinstance(error, NoNameservers) else reason
+    except (DNSException, ValueError) as error:
+        reason = f"no answer ({error})"
+    raise LookupError(f"{name}: {reason}")
+
+
+def system_resolver(file: str = "/etc/resolv.conf") -> Resolver:
+    """The resolver that ``file`` describes. Without name servers there, it asks this machine's."""
+    try:
+        return Resolver(file)
+    except NoResolverConfiguration:
+        return Resolver(StringIO("nameserver 127.0.0.1"))

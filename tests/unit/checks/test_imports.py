@@ -19,7 +19,8 @@ print(*sys.modules)
 # Each takes from 15 to 60 ms of CPU, with what it imports itself, and few members ever need it.
 _LATER = {
     "sqlalchemy.dialects.postgresql": "for --storage=postgresql:…",
-    "twisted.names": "for --discovery-srv",
+    "dns": "for --discovery-srv",
+    "twisted.names": "for the agent's DNS server",
     "twisted.web": "for nothing: both HTTP versions are our own",
     "twistedkv.cli": "a program of its own",
     "wsproto": "for WebSockets",

@@ -11,8 +11,8 @@ from twisted.internet.defer import Deferred, DeferredSemaphore
 from twisted.internet.interfaces import IReactorFromThreads, IReactorTime
 from twisted.python.failure import Failure
 
-from twistedkv.client.discovery.threads import in_thread
 from twistedkv.scheduling.deferreds import DeferredGroup
+from twistedkv.scheduling.threads import in_thread
 
 FRESH_S: Final = 5.0  # A result is reused for this long, because getaddrinfo does not report the TTL.
 

@@ -13,7 +13,6 @@ from functools import partial
 from typing import Final
 
 from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.interfaces import IResolver
 from twisted.logger import Logger
 
 from twistedkv.config.invitations import JoinRecord
@@ -27,6 +26,7 @@ from twistedkv.protocols.tls.layer import ClientContext
 from twistedkv.raft.messages import HardState, SnapshotMeta
 from twistedkv.scheduling.deferreds import all_of
 from twistedkv.scheduling.reactor import Reactor
+from twistedkv.scheduling.threads import in_thread
 from twistedkv.server.bootstrap.plan import (
     BootstrapError,
     BootstrapPlan,
@@ -60,7 +60,6 @@ async def bootstrap_or_join(
     client_tls: ClientContext | None,
     *,
     discover: Callable[[], Awaitable[InitialCluster]] | None = None,
-    resolver: IResolver | None = None,
 ) -> BootstrapPlan:
     """Determine the identity and the initial WAL of a member that has no WAL yet.
 
@@ -70,7 +69,6 @@ async def bootstrap_or_join(
     Args:
         client_tls: the TLS context for https URLs of peers; it must offer only the protocol ``http/1.1``.
         discover: with ``--discovery-token``, registers this member and returns all members of the new cluster.
-        resolver: the resolver for ``--discovery-srv``; the system's by default.
 
     Raises:
         BootstrapError: the member cannot start with this configuration.
@@ -85,9 +83,9 @@ async def bootstrap_or_join(
         cluster, token = await discover(), config.discovery_token
         _log.info("discovered the members {cluster}", cluster=str(cluster))
     if config.discovery_srv:
-        from twistedkv.server.bootstrap.dns import discover_members, system_resolver  # Only this needs twisted.names.
+        from twistedkv.server.bootstrap.dns import discover_members  # Only this needs dnspython.
 
-        cluster = await discover_members(config, resolver or system_resolver(reactor))
+        cluster = await in_thread(reactor, lambda: discover_members(config))
         _log.info("discovered the members {cluster} from {domain}", domain=config.discovery_srv, cluster=str(cluster))
     if config.join and (record := JoinRecord.read(config.data_dir)):
         return await _join_invited(config, PeerDialer(reactor, client_tls), record)

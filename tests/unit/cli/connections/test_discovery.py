@@ -3,32 +3,26 @@
 from typing import Any
 
 from twisted.internet import reactor as trial_reactor  # noqa: TID251  the one that trial runs
-from twisted.names import dns
-from twisted.names.client import Resolver
-from twisted.names.server import DNSServerFactory
 from twisted.trial.unittest import TestCase
 
-from tests.support.discovery.zones import Zone, srv
+from tests.support.discovery.zones import name_server, srv, use_name_servers
 from twistedkv.cli.connections.discovery import discover
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.options import GlobalSettings
 
 reactor: Any = trial_reactor
-SECURE, PLAIN = b"_etcd-client-ssl._tcp.example.com", b"_etcd-client._tcp.example.com"
+SECURE, PLAIN = "_etcd-client-ssl._tcp.example.com", "_etcd-client._tcp.example.com"
 
 
 class DiscoveryTests(TestCase):
     timeout = 30
 
     def setUp(self) -> None:
-        self.records: dict[bytes, list[Any]] = {}
-        protocol = dns.DNSDatagramProtocol(DNSServerFactory([Zone(self.records)]))
-        listener = reactor.listenUDP(0, protocol, interface="127.0.0.1")
-        self.addCleanup(listener.stopListening)
-        self.resolver = Resolver(servers=[("127.0.0.1", listener.getHost().port)], reactor=reactor)
+        self.records: dict[str, list[str]] = {}
+        use_name_servers(self, name_server(self, self.records))
 
     async def discovered(self, **options: Any) -> tuple[str, ...]:
-        return await discover(GlobalSettings(discovery_srv="example.com", **options), self.resolver)
+        return await discover(GlobalSettings(discovery_srv="example.com", **options), reactor)
 
     async def test_records(self) -> None:
         """Servers with TLS come first, and then by priority."""
@@ -40,7 +34,7 @@ class DiscoveryTests(TestCase):
 
     async def test_name(self) -> None:
         """``--discovery-srv-name`` is a suffix of the service."""
-        self.records[b"_etcd-client-ssl-prod._tcp.example.com"] = [srv("a.example.com", 2379)]
+        self.records["_etcd-client-ssl-prod._tcp.example.com"] = [srv("a.example.com", 2379)]
         self.assertEqual(await self.discovered(discovery_srv_name="prod"), ("https://a.example.com:2379",))
 
     async def test_no_records(self) -> None:

@@ -7,11 +7,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from twisted.internet.defer import CancelledError, Deferred, fail, succeed
-from twisted.names import dns
-from twisted.names.error import DomainError
+from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.discovery.zones import name_server, srv, use_hosts, use_name_servers
 from tests.support.members.peernet import Network
 from tests.support.members.station import SEGMENT_BYTES
 from tests.support.security.pki import ensure_certificates
@@ -24,6 +23,7 @@ from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.raft.messages import HardState
+from twistedkv.server.bootstrap import firststart
 from twistedkv.server.bootstrap.firststart import ANSWER_TIMEOUT_S, bootstrap_or_join, create_wal, force_alone
 from twistedkv.server.bootstrap.plan import BootstrapError, BootstrapPlan, new_cluster
 from twistedkv.state.cluster.members import MemberInfo, cluster_id, member_id
@@ -32,21 +32,6 @@ from twistedkv.storage.wal.disk import Disk
 from twistedkv.storage.wal.files import WAL, DiskFullError, WALFailedError
 
 RUNNING = 0xCAFE  # The ID of a running cluster.
-
-
-class Records:
-    """A name server that knows two members on this machine."""
-
-    def lookupService(self, name: str, timeout: Any = None) -> Any:
-        secure = name.startswith("_etcd-server-ssl")
-        targets = () if secure else (dns.Record_SRV(0, 0, 1, "localhost"), dns.Record_SRV(0, 0, 2, "localhost"))
-        return succeed(([dns.RRHeader(name, dns.SRV, payload=target) for target in targets], [], []))
-
-    def lookupAddress(self, name: str, timeout: Any = None) -> Any:
-        return succeed(([dns.RRHeader(payload=dns.Record_A("127.0.0.1"))], [], []))
-
-    def lookupIPV6Address(self, name: str, timeout: Any = None) -> Any:
-        return fail(DomainError(name))
 
 
 class _Case(SynchronousTestCase):
@@ -175,7 +160,11 @@ class NewClusterTests(_Case):
     def test_dns_discovery(self) -> None:
         """The members are found in SRV records, and this one is recognized by its address, not by its host name."""
         config = self.config(1, initial_cluster="", discovery_srv="example.com", name="a")
-        waiting = self.found(config, resolver=Records())
+        zone = {"_etcd-server._tcp.example.com": [srv("localhost", 1), srv("localhost", 2)]}
+        use_name_servers(self, name_server(self, zone))
+        use_hosts(self, {"localhost": ["127.0.0.1"]})
+        self.patch(firststart, "in_thread", lambda reactor, function: succeed(function()))
+        waiting = self.found(config)
         self.network.run(ANSWER_TIMEOUT_S + 0.1)  # the other one does not answer
         founding = self.successResultOf(waiting)
         urls = {"a": "http://localhost:1", "0": "http://localhost:2"}

@@ -10,6 +10,6 @@ The package ``registration`` decides what that status means for an instance.
 
 from twistedkv.client.discovery.checks.healthcheck import Check
 from twistedkv.client.discovery.checks.monitor import HealthMonitor, Monitor
-from twistedkv.client.discovery.threads import in_thread
+from twistedkv.scheduling.threads import in_thread
 
 __all__ = ["Check", "HealthMonitor", "Monitor", "in_thread"]

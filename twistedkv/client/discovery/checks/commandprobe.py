@@ -16,9 +16,9 @@ from twisted.internet.fdesc import readFromFD
 
 from twistedkv.client.discovery.checks.outcomes import FailedError, NoAnswerError, OutputSanitizer
 from twistedkv.client.discovery.checks.timing import LONGEST_S, within
-from twistedkv.client.discovery.threads import in_thread
 from twistedkv.scheduling.commands import run_command
 from twistedkv.scheduling.reactor import Reactor
+from twistedkv.scheduling.threads import in_thread
 
 _NOT_FOUND_STATUS: Final = 127  # A shell exits with this status if it cannot find the command.
 _KILL_S: Final = 1.0  # How long to wait for a command that is being killed.

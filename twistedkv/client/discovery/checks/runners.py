@@ -25,8 +25,8 @@ from twistedkv.client.discovery.checks.outcomes import (
 )
 from twistedkv.client.discovery.checks.timing import CheckScheduler, ConcurrencyLimiter, within
 from twistedkv.client.discovery.hostcache import Addresses, CachedHost, look_up_in_thread
-from twistedkv.client.discovery.threads import in_thread
 from twistedkv.scheduling.reactor import Reactor
+from twistedkv.scheduling.threads import in_thread
 
 if TYPE_CHECKING:
     from twistedkv.client.discovery.checks.tcpprobe import TcpProbe
