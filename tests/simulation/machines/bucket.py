@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator
 from random import Random
 
 from tests.simulation.machines.condition import Device
-from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.store import DamagedBackupError, StoreAccessError
 
 
 class SimulatedBucket:
@@ -41,7 +41,9 @@ class SimulatedBucket:
         self._check(fails)
 
     def read(self, name: str) -> Iterator[bytes]:
-        self._check(self._device().fails_reads or name not in self._objects)
+        self._check(self._device().fails_reads)
+        if name not in self._objects:
+            raise DamagedBackupError("simulated: the bucket lacks the object")
         yield self._objects[name]
 
     def delete(self, name: str) -> None:
@@ -50,4 +52,4 @@ class SimulatedBucket:
 
     def _check(self, fails: bool) -> None:
         if fails:
-            raise BackupError("simulated: the bucket answers with an error")
+            raise StoreAccessError("simulated: the bucket answers with an error")

@@ -12,7 +12,7 @@ from twistedkv.server.backup.archive import BackupArchive, no_progress
 from twistedkv.server.backup.location import BackupLocation
 from twistedkv.server.backup.manual import open_snapshot
 from twistedkv.server.backup.replay import rebuilt
-from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.store import BackupError, StoreAccessError
 from twistedkv.server.backup.trust import TrustCopy, latest_trust
 from twistedkv.server.backup.windows import RestoreTarget
 from twistedkv.server.snapshot.load import open_etcd_file
@@ -74,6 +74,8 @@ def _add_newest_restore_point(sources: TrustSources, origin: SnapshotOrigin, con
     try:
         with rebuilt(archive, RestoreTarget(), origin.series, config, no_progress) as newest:
             sources.later.append(_in_snapshot(newest.path, newest.authority))
+    except StoreAccessError:
+        raise
     except BackupError as error:
         sources.warnings.append(f"the latest revocations and a new CA may be missing, because {error}")
         names = [backup.name for backup in archive.backups() if backup.series == origin.series]
@@ -92,6 +94,8 @@ def _add_other_series(sources: TrustSources, origin: SnapshotOrigin) -> None:
     for series in sorted({backup.series for backup in origin.archive.backups()} - {"", origin.series}):
         try:
             sources.other_series[series] = latest_trust(origin.archive, series)
+        except StoreAccessError:
+            raise
         except BackupError as error:  # For example, another cluster with another key shares the backup location.
             reason = error.__cause__ or error
             sources.warnings.append(

@@ -22,7 +22,15 @@ from twistedkv.server.backup.names import (
 )
 from twistedkv.server.backup.retention import bases_in, select_snapshots, surplus_changes
 from twistedkv.server.backup.s3 import SCHEME, S3Store
-from twistedkv.server.backup.store import INCOMPLETE, PART_BYTES, BackupError, BackupStore, DirectoryStore, explained
+from twistedkv.server.backup.store import (
+    INCOMPLETE,
+    PART_BYTES,
+    BackupError,
+    BackupStore,
+    DamagedBackupError,
+    DirectoryStore,
+    explained,
+)
 from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.encryption.streams import AUTHORITY_CERTIFICATES, AUTHORITY_KEY, opened_stream, sealed_stream
 from twistedkv.storage.keyring import Keyring, MissingKeyError
@@ -102,7 +110,7 @@ class BackupArchive:
         except MissingKeyError as error:
             raise BackupError(str(error)) from error
         except (zlib.error, ValueError) as error:
-            raise BackupError(f"{path} is damaged: {error}") from error
+            raise DamagedBackupError(f"{path} is damaged: {error}") from error
 
     @contextmanager
     def fetched(self, name: str, progress: Callable[[int, int], None]) -> Iterator[FetchedSnapshot]:

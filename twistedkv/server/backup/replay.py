@@ -21,7 +21,7 @@ from twistedkv.server.backup.archive import BackupArchive, path_of
 from twistedkv.server.backup.names import LogSegment, folder_of
 from twistedkv.server.backup.restoreplan import RestorePlan, SeriesHistory, choose
 from twistedkv.server.backup.segments import LoggedEntry, read_segment
-from twistedkv.server.backup.store import PART_BYTES, BackupError
+from twistedkv.server.backup.store import PART_BYTES, BackupError, DamagedBackupError
 from twistedkv.server.backup.windows import RestorePoint, RestoreTarget
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotCorruptError
 from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
@@ -159,7 +159,7 @@ def _apply_segments(
         except (ValueError, MustStopError) as error:
             name = f"{archive.store}/{folder_of(plan.series)}{segment.name}"
             raise BackupError(f"cannot apply {name}: {error}") from error
-        except BackupError as error:
+        except DamagedBackupError as error:
             raise BackupError(f"{error}; {replay.point.option} restores {replay.point}") from error
         progress(done, len(plan.segments))
     replay.flush()

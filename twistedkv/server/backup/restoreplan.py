@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import Backup, LogSegment, SeriesLink
 from twistedkv.server.backup.segments import read_links, read_segment
-from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.store import BackupError, DamagedBackupError, StoreAccessError
 from twistedkv.server.backup.windows import (
     RecoveryWindow,
     RestorePoint,
@@ -21,7 +21,6 @@ from twistedkv.server.backup.windows import (
     recovery_windows,
     time_text,
 )
-from twistedkv.storage.keyring import MissingKeyError
 
 SKEW_MS: Final = 1000  # Times that go back by no more than this are a normal difference between the members' clocks.
 # This is far more than the time between the first and the last entry of a usual segment.
@@ -341,10 +340,11 @@ def _marks_of(archive: BackupArchive, window: RecoveryWindow, time_ms: int) -> l
         try:
             marks += _marks_in(archive, window, segment, after=before.last)
         except BackupError as error:
-            if max(before.time_ms, segment.time_ms) > time_ms:
-                if isinstance(error.__cause__, MissingKeyError):  # An earlier moment would need the key, too.
-                    raise
+            is_needed = max(before.time_ms, segment.time_ms) > time_ms
+            if is_needed and isinstance(error, DamagedBackupError):
                 raise BackupError(f"{error}; {before.target.option} restores the moment before it") from error
+            if is_needed or isinstance(error, StoreAccessError):
+                raise
             # The restore may start from a later snapshot, and not need this segment.
             marks.append(_end_of(window, segment))
     return marks

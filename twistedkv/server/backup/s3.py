@@ -1,7 +1,7 @@
 """Backups in S3, or in any object storage with its API.
 
-boto3 finds the credentials, the region, the endpoint and its CA in AWS's usual variables and files. It is imported at
-the first request, so the import runs on the caller's thread, and only if a bucket is used.
+boto3 finds the credentials, the region, the endpoint, its CA and the number of attempts in AWS's usual variables and
+files. It is imported at the first request, so the import runs on the caller's thread, and only if a bucket is used.
 """
 
 import base64
@@ -12,17 +12,16 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache, cached_property
 from importlib.util import find_spec
-from itertools import chain
+from itertools import chain, count
 from typing import Any, Final
 
-from twistedkv.server.backup.store import PART_BYTES, BackupError, digest_of
+from twistedkv.server.backup.store import PART_BYTES, BackupError, DamagedBackupError, StoreAccessError, digest_of
 
 SCHEME: Final = "s3://"
 # The size of every part of an upload but the last. S3 requires at least 5 MiB, and Cloudflare R2 requires equal sizes.
 UPLOAD_BYTES: Final = 8 << 20
 MAX_PARTS = 10_000  # S3's limit for one object
 TIMEOUT_S: Final = 30  # The longest time without progress. The limit for connecting also applies while a body is sent.
-ATTEMPTS: Final = 2  # The attempts for each request. A member tries again later anyway.
 
 _SMALL_BYTES: Final = 64 << 10
 _KEYS: Final = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the role of this machine"
@@ -108,9 +107,21 @@ class S3Store:
             raise BackupError(f"{self} returns other data than was written; check the server")
 
     def read(self, name: str) -> Iterator[bytes]:
-        body = self._request("get_object", name)["Body"]
-        with self._explained(), body:
-            yield from body.iter_chunks(PART_BYTES)
+        done, rest = 0, dict[str, str]()
+        for attempt in count(1):  # botocore repeats a request, but not a download that breaks after the headers.
+            answer = self._request("get_object", name, **rest)
+            start = done if "ContentRange" in answer else 0  # A server may ignore the range.
+            try:
+                with self._explained(), answer["Body"]:
+                    for part in answer["Body"].iter_chunks(PART_BYTES):
+                        if (new := start + answer["Body"].tell() - done) > 0:
+                            done += new
+                            yield part[-new:]
+                return
+            except StoreAccessError:
+                if attempt >= self._client.meta.config.retries.get("total_max_attempts", 3):  # botocore's default
+                    raise
+            rest = {"Range": f"bytes={done}-", "IfMatch": answer.get("ETag", "*")}
 
     def delete(self, name: str) -> None:
         # Unlike S3, some servers report that the object is gone already.
@@ -146,7 +157,6 @@ class S3Store:
         config = Config(
             connect_timeout=TIMEOUT_S,
             read_timeout=TIMEOUT_S,
-            retries={"mode": "standard", "total_max_attempts": ATTEMPTS},
             request_checksum_calculation="when_required",  # Many other servers reject AWS's newer checksums.
             response_checksum_validation="when_required",
         )
@@ -175,7 +185,9 @@ class S3Store:
             advice = _ADVICE.get(code, "check the server, AWS_ENDPOINT_URL, AWS_REGION and the credentials")
             if advice == _KEYS or code == "AccessDenied":
                 vars(self).pop("_client", None)  # A boto3 client never looks for keys again, even if it has found none.
-            raise BackupError(f"{self}: {text}; {advice}") from error
+            raise (DamagedBackupError if code == "NoSuchKey" else StoreAccessError)(
+                f"{self}: {text}; {advice}"
+            ) from error
 
 
 @cache

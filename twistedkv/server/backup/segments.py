@@ -24,7 +24,7 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.raft.messages import Entry, EntryType
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import BEFORE_BASES, LogSegment, SeriesLink, folder_of
-from twistedkv.server.backup.store import PART_BYTES, BackupError
+from twistedkv.server.backup.store import PART_BYTES, BackupError, DamagedBackupError
 from twistedkv.state.v2.requests import decode_entry
 
 _FORMAT: Final = 1
@@ -122,7 +122,7 @@ def read_segment(archive: BackupArchive, series: str, segment: LogSegment) -> Se
             raise ValueError("its content does not fit its name")
         options = {option: int(head["options"][option]) for option in _OPTIONS}
     except (ValueError, KeyError, TypeError, struct.error) as error:
-        raise BackupError(f"{archive.store}/{name} is damaged: {error}") from error
+        raise DamagedBackupError(f"{archive.store}/{name} is damaged: {error}") from error
     return SegmentContent(options, _decoded(segment.first, records, body))
 
 

@@ -36,6 +36,14 @@ class BackupError(Exception):
     """
 
 
+class DamagedBackupError(BackupError):
+    """An object is missing or corrupt. Only this justifies a restore to an earlier point in time."""
+
+
+class StoreAccessError(BackupError):
+    """The backup store has failed, or has denied access. Its objects may be intact."""
+
+
 class BackupStore(Protocol):
     """A store of named objects in folders.
 
@@ -82,9 +90,10 @@ class DirectoryStore:
 
     def names(self, folder: str = "", after: str = "") -> list[str]:
         with explained(self.path):
-            if folder and self.path.is_dir() and not (self.path / folder).exists():
-                return []
-            return sorted(name for name in os.listdir(self.path / folder) if name > after)
+            self.path.stat()  # A folder may be missing, but the directory may not.
+            with suppress(FileNotFoundError):
+                return sorted(name for name in os.listdir(self.path / folder) if name > after)
+        return []
 
     def size(self, name: str) -> int | None:
         with explained(self.path), suppress(FileNotFoundError):
@@ -112,7 +121,8 @@ class DirectoryStore:
             with open(self.path / name, "rb") as file:
                 yield from parts_of(file)
         except OSError as error:
-            raise BackupError(f"cannot read {self.path / name}: {error.strerror}") from error
+            kind = DamagedBackupError if isinstance(error, FileNotFoundError) else StoreAccessError
+            raise kind(f"cannot read {self.path / name}: {error.strerror}") from error
 
     def delete(self, name: str) -> None:
         with explained(self.path):
@@ -148,7 +158,7 @@ def explained(directory: Path) -> Iterator[None]:
         yield
     except OSError as error:
         advice = _ADVICE.get(error.errno or 0, "check the file system")
-        raise BackupError(f"{directory}: {error.strerror or error}; {advice}") from error
+        raise StoreAccessError(f"{directory}: {error.strerror or error}; {advice}") from error
 
 
 def _write_durably(path: Path, parts: Iterable[bytes]) -> bytes:

@@ -25,7 +25,7 @@ from twistedkv.pb.certificates_pb2 import Record
 from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.backup.archive import BackupArchive, authority_files
 from twistedkv.server.backup.names import folder_of
-from twistedkv.server.backup.store import BackupError, explained
+from twistedkv.server.backup.store import BackupError, StoreAccessError, explained
 from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotCorruptError
 from twistedkv.server.parts import ClusterParts
 from twistedkv.server.persistence.worker import StorageWorker
@@ -138,23 +138,22 @@ def latest_trust(archive: BackupArchive, series: str) -> list[TrustCopy]:
     """Read the trust files of a series. Only the latest has to be readable, because others may use a former key.
 
     Raises:
-        BackupError: the latest file is not readable.
+        BackupError: the latest file is not readable, or the backup store has failed.
     """
-    listed = trust_files(archive, series)
-    if not listed:
-        return []
-    try:
-        latest = read_trust(archive, listed[-1])
-    except BackupError as error:
-        if listed[-1] not in trust_files(archive, series):  # A running member has replaced it during a verification.
-            return latest_trust(archive, series)
-        advice = "it has the latest CA and revocations, so move it away only if you can do without them"
-        raise BackupError(f"{error}; {advice}") from error
-    earlier = []
-    for file in listed[:-1]:
-        with suppress(BackupError):
-            earlier.append(read_trust(archive, file))
-    return [*earlier, latest]
+    listed, copies = trust_files(archive, series), []
+    for file in listed:
+        try:
+            copies.append(read_trust(archive, file))
+        except StoreAccessError:
+            raise
+        except BackupError as error:
+            if file != listed[-1]:
+                continue
+            if file not in trust_files(archive, series):  # A running member has replaced it during a verification.
+                return latest_trust(archive, series)
+            advice = "it has the latest CA and revocations, so move it away only if you can do without them"
+            raise BackupError(f"{error}; {advice}") from error
+    return copies
 
 
 def _checksum(text: bytes) -> bytes:

@@ -18,7 +18,7 @@ class BackedUpCase(WiredCase):
         (self.only,) = self.cluster(1, backup_dir="s3://backups", heartbeat_interval="5000", election_timeout="50000")
         self.done(self.leader().propose(level_entry(2, SERIES)))
         self.store = MemoryBackupStore()
-        tasks = tasks_of(self.only, self.store)
+        self.tasks = tasks = tasks_of(self.only, self.store)
         for task in (tasks.shipping, tasks.backup):
             task.archive.keyring = keyring(OLD)
             task.startService()

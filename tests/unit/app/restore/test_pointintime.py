@@ -13,7 +13,7 @@ from twistedkv.app.data.offline import locked_database
 from twistedkv.app.restore import BackupSource, RestoreRequest, restore, verify
 from twistedkv.server.backup.location import BackupLocation
 from twistedkv.server.backup.names import Backup, LogSegment
-from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.store import BackupError, StoreAccessError
 from twistedkv.server.backup.windows import RestoreTarget
 from twistedkv.server.snapshot.load import load_state
 
@@ -46,6 +46,29 @@ class PointInTimeTests(BackedUpCase):
         self.data.mkdir()
         (self.data / "other").touch()
         self.assertRaises(DataDirectoryError, restore, self.request)
+
+    def test_earlier_point_is_offered_only_for_damage(self):
+        """An earlier point in time loses writes, so it is no remedy for a store that fails."""
+        put = self.only.put(b"in a later segment")
+        self.tasks.shipping.startService()
+        self.until(lambda: put.done and not self.tasks.shipping.backlog)
+        self.tasks.shipping.stopService()
+        last, read = self.named(LogSegment)[-1], self.store.read
+
+        def failing(name):
+            if name == last:
+                raise StoreAccessError("busy")
+            return read(name)
+
+        at_ms = LogSegment.named(last.rpartition("/")[2]).time_ms - 1
+        sources = [self.source, replace(self.source, target=RestoreTarget(time_ms=at_ms))]
+        failure = self.patch(self.store, "read", failing)
+        for source in sources:
+            self.assertEqual(str(self.assertRaises(StoreAccessError, verify, source)), "busy")
+        failure.restore()
+        self.store.objects[last] = b"damaged"
+        for source in sources:
+            self.assertIn("--index", str(self.assertRaises(BackupError, verify, source)))
 
     def test_verify_loads_the_data_and_leaves_no_files(self):
         """``verify`` loads the data at the requested point in time, and leaves no files."""

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 
 from tests.support.members.station import HeldWorker, Station
 from twistedkv.server.backup.archive import open_store
-from twistedkv.server.backup.store import BackupError, BackupStore
+from twistedkv.server.backup.store import BackupStore, DamagedBackupError, StoreAccessError
 from twistedkv.server.tasks.background import DataTasks, data_tasks
 
 
@@ -31,7 +31,7 @@ class MemoryBackupStore:
 
     def read(self, name: str) -> Iterator[bytes]:
         if name not in self._reach():
-            raise BackupError(f"{self}/{name} does not exist")
+            raise DamagedBackupError(f"{self}/{name} does not exist")
         yield self.objects[name]
 
     def delete(self, name: str) -> None:
@@ -39,7 +39,7 @@ class MemoryBackupStore:
 
     def _reach(self) -> dict[str, bytes]:
         if self.is_down:
-            raise BackupError(f"{self} is down")
+            raise StoreAccessError(f"{self} is down")
         return self.objects
 
 

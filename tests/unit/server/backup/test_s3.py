@@ -6,23 +6,31 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
 
+from botocore.retries.standard import ExponentialBackoff
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.security.pki import ensure_certificates
 from twistedkv.server.backup import s3
 from twistedkv.server.backup.s3 import S3Store
-from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.store import BackupError, DamagedBackupError, StoreAccessError
+
+
+def response(status: int, body: bytes, *headers: bytes) -> bytes:
+    return b"\r\n".join([b"HTTP/1.1 %d Answer" % status, b"Connection: close", *headers, b"", body])
 
 
 class BucketTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.answer, self.signature = (200, b"<ListBucketResult/>"), ""
+        self.first_answers: list[bytes] = []  # These are sent as they are, before ``answer``.
+        self.ranges: list[tuple[str | None, str | None]] = []
         case = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
                 case.signature, (status, body) = self.headers["Authorization"], case.answer
-                self.wfile.write(b"HTTP/1.1 %d Answer\r\nConnection: close\r\n\r\n%b" % (status, body))
+                case.ranges.append((self.headers["Range"], self.headers["If-Match"]))
+                self.wfile.write(case.first_answers.pop(0) if case.first_answers else response(status, body))
 
             do_DELETE = do_PUT = do_GET
 
@@ -44,13 +52,48 @@ class BucketTests(SynchronousTestCase):
             "AWS_EC2_METADATA_DISABLED": "true",
         }
         self.patch(os, "environ", variables)
+        self.patch(ExponentialBackoff, "delay_amount", lambda backoff, context: 0)
         self.bucket = S3Store("s3://backups/kv")
+
+    def content(self) -> bytes:
+        return b"".join(self.bucket.read("object"))
 
     def write_key(self, name: str) -> None:
         self.keys.write_text(f"[default]\naws_access_key_id={name}\naws_secret_access_key=secret\n")
 
     def refuse(self, status: int, code: bytes) -> None:
         self.answer = status, b"<Error><Code>%b</Code><Message/></Error>" % code
+
+    def test_busy_server(self) -> None:
+        """A request is made three times."""
+        self.first_answers, self.answer = [response(503, b"")] * 2, (200, b"data")
+        self.assertEqual(self.content(), b"data")
+
+    def test_max_attempts(self) -> None:
+        """AWS_MAX_ATTEMPTS limits both refused requests and broken downloads. Neither means a corrupt object."""
+        os.environ["AWS_MAX_ATTEMPTS"] = "5"
+        self.answer = 200, b"data"
+        for failure in (response(503, b""), response(200, b"da", b"Content-Length: 4")):
+            self.first_answers = [failure] * 4
+            self.assertEqual(self.content(), b"data")
+            self.first_answers = [failure] * 5
+            self.assertRaises(StoreAccessError, self.content)
+
+    def test_broken_download(self) -> None:
+        """The download of the same version continues where it broke, also if the server ignores the range."""
+        self.patch(s3, "PART_BYTES", 2)
+        broken = response(200, b"0123", b"Content-Length: 9", b'ETag: "one"')
+        for rest in (response(206, b"45678", b"Content-Range: bytes 4-8/9"), response(200, b"012345678")):
+            self.first_answers = [broken, rest]
+            self.assertEqual(self.content(), b"012345678")
+            self.assertEqual(self.ranges[-1], ("bytes=4-", '"one"'))
+
+    def test_only_a_missing_object_is_damage(self) -> None:
+        """An object that may not be read is still there."""
+        self.refuse(404, b"NoSuchKey")
+        self.assertRaises(DamagedBackupError, self.content)
+        self.refuse(403, b"AccessDenied")
+        self.assertRaises(StoreAccessError, self.content)
 
     def test_region(self) -> None:
         """AWS_REGION comes first, as for AWS's own command."""
