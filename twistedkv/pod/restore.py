@@ -50,7 +50,7 @@ class RestoreValues:
     at: str
     index: int  # The log index to restore; 0 for none.
     series: str
-    bump_revision: int
+    bump_revision: int | None
     accepts_new_ca: bool  # Whether a new CA may be created if the backup has none.
 
 

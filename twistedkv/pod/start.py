@@ -159,7 +159,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--restore-at", default="", help="point in time to restore")
     parser.add_argument("--restore-index", type=int, default=0, help="entry of the log to restore instead")
     parser.add_argument("--restore-series", default="", help="series to restore")
-    parser.add_argument("--restore-bump-revision", type=int, default=0, help="increase of the revision")
+    parser.add_argument("--restore-bump-revision", type=int, help="increase of the revision")
     parser.add_argument("--restore-new-ca", choices=["true", "false"], help="accept another CA than the backup's")
     parser.add_argument("member_options", nargs="*", help="options of the member, after --")
     return parser

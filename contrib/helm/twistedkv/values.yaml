@@ -67,7 +67,7 @@ restore:
   # Confirms that clients will need new certificates, if the backup contains no CA and the old one is lost. The new CA
   # must not be older than the restored point in time, because it could be one that the cluster has rotated out.
   newCA: false
-  bumpRevision: 1000000000  # protects clients that remember revisions; 0 keeps the history of the keys
+  bumpRevision: null  # by default, the revision is raised so that clients reload; 0 keeps the history of the keys
 
 # The pods' service account, for example for a cloud role that replaces backup.secret. It needs no permissions in
 # Kubernetes, and Kubernetes' own token is not mounted.

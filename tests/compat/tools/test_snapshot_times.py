@@ -49,7 +49,7 @@ class SnapshotTimesTests(ServerCase):
             program,
             *("snapshot", "restore", file, "--name", target.name, "--data-dir", str(target.directory / "data")),
             *("--initial-cluster", f"{target.name}={target.peer_url}"),
-            *("--initial-advertise-peer-urls", target.peer_url),
+            *("--initial-advertise-peer-urls", target.peer_url, "--bump-revision=0"),
         )
         self.addCleanup(target.kill9)
         target.start()

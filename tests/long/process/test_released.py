@@ -219,7 +219,7 @@ class Release080Tests(ManagedCase):
         self.tkv("snapshot", "verify", *source)
         new = self.make(f"restored-{len(self.members)}", *self.key)
         places = (f"--name={new.name}", f"--data-dir={new.data}", f"--initial-advertise-peer-urls={new.peer_url}")
-        self.tkv("snapshot", "restore", *source, *places)
+        self.tkv("snapshot", "restore", *source, *places, "--bump-revision=0")
         new.start()
         self.check(new, expected)
         return new

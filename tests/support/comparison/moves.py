@@ -125,7 +125,7 @@ class MoveCase(ServerCase):
         cluster = ("--initial-cluster", f"{target.name}={target.peer_url}")
         self.run_program(
             restorer,
-            *("snapshot", "restore", file, "--name", target.name, *cluster),
+            *("snapshot", "restore", file, "--name", target.name, "--bump-revision=0", *cluster),
             *("--initial-advertise-peer-urls", target.peer_url, "--data-dir", str(target.directory / "data")),
         )
         target.start()

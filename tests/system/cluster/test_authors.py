@@ -61,7 +61,7 @@ class AuthorTests(CommandCase):
         server.stop()
         shutil.rmtree(data := server.directory / "data")
         urls = f"--initial-cluster=m1={server.peer_url}", f"--initial-advertise-peer-urls={server.peer_url}"
-        self.tkv("snapshot", "restore", "backup", f"--data-dir={data}", "--name=m1", *urls)
+        self.tkv("snapshot", "restore", "backup", f"--data-dir={data}", "--name=m1", "--bump-revision=0", *urls)
         for options in ((), tuple(audited)):
             server.options = options
             server.start()

@@ -23,6 +23,7 @@ from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.storage.keyring import Keyring
 
+_BUMP: Final = 1_000_000_000  # Far more revisions than a cluster makes between a backup and its loss.
 _VERIFY_ATTEMPTS: Final = 3  # Members may delete old backups while they are read.
 _VERIFY_OPTIONS: Final = {"allow-plaintext": "true", "value-cache-bytes": "8MiB"}
 
@@ -57,7 +58,7 @@ class RestoreRequest:
 
     source: BackupSource
     options: Mapping[str, str]  # The member's options, by flag.
-    bump_revision: int = 0
+    bump_revision: int | None = None  # 0 for an exact copy; None to exceed all revisions that clients have seen.
     has_none_started: bool = False  # Whether none of the other members of the new cluster has been started.
 
 
@@ -68,6 +69,7 @@ class RestoreResult:
     config: Config
     restored: RestoredState | None  # None for a single snapshot
     trust: RestoredTrust
+    bump_revision: int
     highest_revision: int  # The highest revision in all series at the backup location.
     newest_s: float  # The latest time to which the restored series can be restored; 0 for a single snapshot.
 
@@ -116,7 +118,7 @@ def verify(source: BackupSource, progress: ProgressDisplay = _no_display) -> Ver
 
 def _verify_once(source: BackupSource, progress: ProgressDisplay) -> VerifyResult:
     with TemporaryDirectory(prefix="twistedkv-verify-") as directory:
-        request = RestoreRequest(source, _VERIFY_OPTIONS | {"data-dir": directory})
+        request = RestoreRequest(source, _VERIFY_OPTIONS | {"data-dir": directory}, bump_revision=0)
         result = _restore(request, progress, writes_certificates=False)  # The CA's key must not be written to TMPDIR.
         with locked_database(result.config, source.keyring) as backend:
             store = load_state(backend, result.config).store
@@ -151,15 +153,19 @@ def _restore(request: RestoreRequest, progress: ProgressDisplay, *, writes_certi
         if source.check_hash and restored is None:  # rebuilt() has verified its snapshot
             verify_checksum(snapshot.path, report)
         trust = trust_for(config, snapshot.path, snapshot.authority, origin=origin, ca=source.ca)
-        # Members whose registries differ would apply the same change differently, so they have to refuse each other.
+        highest_revision = max((window.end.revision for window in windows), default=0)
+        bump = _BUMP if request.bump_revision is None else request.bump_revision
+        # Exceed the series of earlier restores, unless a started member of this one may have written a series already.
+        if request.bump_revision is None and restored and (request.has_none_started or not config.has_others):
+            bump += _BUMP * round((highest_revision - restored.point.revision) / _BUMP)
+        # Members whose revisions or registries differ would apply a change differently, so they must refuse each other.
+        token += f"+{bump}" if bump and config.has_others else ""
         config = load_config(options | {"initial-cluster-token": token + trust.digest}, {})
         written = trust if writes_certificates else replace(trust, files={})
-        bump = request.bump_revision
         restore_member(
             config, snapshot.path, wal_dir, source.keyring, bump_revision=bump, progress=report, trust=written
         )
     ends_ms = [
         window.end.time_ms for window in windows if window.snapshots and restored and window.series == restored.series
     ]
-    highest_revision = max((window.end.revision for window in windows), default=0)
-    return RestoreResult(config, restored, trust, highest_revision, max(ends_ms, default=0) / 1000)
+    return RestoreResult(config, restored, trust, bump, highest_revision, max(ends_ms, default=0) / 1000)

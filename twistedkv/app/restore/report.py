@@ -42,7 +42,7 @@ _ONLY_FILE: Final = (
 
 def restore_lines(request: RestoreRequest, result: RestoreResult) -> Iterator[str]:
     """Where the data is, the :func:`outcome_lines`, and a warning if revisions could be used twice."""
-    name, config, bump = request.source.name, result.config, request.bump_revision
+    name, config, bump = request.source.name, result.config, result.bump_revision
     text = f"Restored {name if name.startswith(SCHEME) else Path(name)} to {config.data_dir}"
     if config.log_in_storage:
         text += "; start the member with --log-in-storage"
@@ -50,6 +50,8 @@ def restore_lines(request: RestoreRequest, result: RestoreResult) -> Iterator[st
         text += f"; start the member with --wal-dir={request.options.get('wal-dir')}"
     yield text
     yield from outcome_lines(request.source, result, is_test=False)
+    if bump:
+        yield f"The revision was raised by {bump}, so clients reload. The history of the keys stays in the backup."
     highest = result.highest_revision  # A series from an earlier restore has had a bump of its own.
     if bump and result.restored is not None and result.restored.point.revision + bump <= highest:
         yield (

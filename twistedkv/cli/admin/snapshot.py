@@ -310,8 +310,8 @@ def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) 
 )
 @click.option("--initial-advertise-peer-urls", metavar="URL,…", default="", help="Peer URLs of the member.")
 @_skip_hash_check_option
-@click.option("--bump-revision", metavar="N", type=click.IntRange(0), default=0, help="Increase the revision by N.")
-@click.option("--mark-compacted", is_flag=True, help="Mark old revisions as compacted. Required by --bump-revision.")
+@click.option("--bump-revision", metavar="N", type=click.IntRange(0), help="Add N to the revision; 0 to copy exactly.")
+@click.option("--mark-compacted", is_flag=True, help="Implied, unless --bump-revision is 0.")
 @click.option(
     "--initial-memory-map-size",
     type=ByteCount(clamp=True),
@@ -331,7 +331,7 @@ def restore(
     none_started: bool,
     log_in_storage: bool,
     skip_hash_check: bool,
-    bump_revision: int,
+    bump_revision: int | None,
     mark_compacted: bool,
     initial_memory_map_size: int | None,
     **flags: str,
@@ -343,9 +343,9 @@ def restore(
     TMPDIR. Times refer to the members' clocks. FILE can also be a single snapshot, which does not include later
     revocations.
 
-    Restores keys, their history, leases, users and v2 keys. The TTL of each lease is reset, but a v2 key keeps its
-    expiry time. If clients cache or watch keys, use --bump-revision to raise the revision, and the v2 index, above any
-    that the clients have seen. If you restore to a point before an earlier restore, add that restore's bump.
+    Restores keys, leases, users and v2 keys. The TTL of each lease is reset, but a v2 key keeps its expiry time. So
+    that clients reload, the revision and the v2 index are raised by 1000000000, and the history stays in the backup.
+    If you restore a file again after clients have used the first restore, pass --bump-revision=2000000000.
 
     Options that you do not specify are read from the member's environment variables and --config-file, except
     --initial-cluster and its token. To restore a separate copy alongside that member, override them, as in
@@ -358,19 +358,19 @@ def restore(
     SIGKILL or a power failure, run it again before you start the member, and delete twistedkv-* in TMPDIR.
 
     Invite the other members, or run this command for each of them with the same release, FILE, --ca and
-    --initial-cluster, and with the --series and --index that the first restore prints. Members with different points in
-    time, CAs or revocations reject each other. A new --initial-cluster-token keeps the old members out. Without --ca, a
-    restore from a file does not revoke their keys. Revocations made in a cluster that was restored from this one also
-    apply if its backups are in the same location; with several members, that requires --none-started.
+    --initial-cluster, and with the --series and --index that the first restore prints. Members with different
+    revisions, CAs or revocations reject each other. A new --initial-cluster-token keeps the old members out. Without
+    --ca, a restore from a file does not revoke their keys. If a cluster that was restored earlier has backups in the
+    same location, its revocations apply and its revisions are exceeded; several members need --none-started for that.
 
     \b
     Examples:
-      tkv snapshot restore backup.db --data-dir data --bump-revision 1000000000 --mark-compacted
-      tkv snapshot restore backups --at "10 minutes ago" --ca saved-pki --bump-revision 1000000000 --mark-compacted
-      tkv snapshot restore s3://backups/kv --encryption-key-file keys --bump-revision 1000000000 --mark-compacted
+      tkv snapshot restore backup.db --data-dir data
+      tkv snapshot restore backups --at "10 minutes ago" --ca saved-pki
+      tkv snapshot restore s3://backups/kv --encryption-key-file keys
     """
-    if mark_compacted != bool(bump_revision):
-        raise CommandError("--mark-compacted required if --bump-revision > 0", ExitStatus.BAD_ARGUMENTS)
+    if mark_compacted and bump_revision == 0:
+        raise CommandError("--mark-compacted cannot be used with --bump-revision=0", ExitStatus.BAD_ARGUMENTS)
     source = _backup_source(file, at, rev, index, series)
     from twistedkv.app.restore import RestoreRequest
     from twistedkv.cli.admin.restoreoutput import restore_and_report

@@ -88,7 +88,9 @@ at: {{ $restore.at | default "" | quote }}
 index: {{ $restore.index | default 0 | include "twistedkv.text" }}
 series: {{ $restore.series | default "" | quote }}
 new-ca: {{ $restore.newCA | default false | quote }}
-bump-revision: {{ dig "bumpRevision" 1000000000 $restore | include "twistedkv.text" }}
+{{- if not (kindIs "invalid" $restore.bumpRevision) }}
+bump-revision: {{ include "twistedkv.text" $restore.bumpRevision }}
+{{- end }}
 {{- else if or $restore.from $restore.at $restore.index $restore.series }}
 {{- fail "set restore.id to a new name for this restore, or remove the other values of restore" }}
 {{- end }}

@@ -23,6 +23,7 @@ from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.app.pki.files.signing import Issuer, is_signed_by
 from twistedkv.cli.failures import SignalError
 from twistedkv.cli.main import main
+from twistedkv.config.load import load_config
 from twistedkv.pb.certificates_pb2 import CLIENTS, STEADY, Authority, Issued, Progress, Record
 from twistedkv.protocols.tls.issued import CA_NAME, DER, PEM, key_pem, names_its_user
 from twistedkv.server.backup.archive import BackupArchive
@@ -30,6 +31,7 @@ from twistedkv.server.backup.names import PendingSnapshot
 from twistedkv.server.backup.store import DirectoryStore
 from twistedkv.server.backup.trust import TrustCopy, TrustFile, pki_files, write_trust
 from twistedkv.server.snapshot import memberdata
+from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import FEATURE_LEVEL
 from twistedkv.state.cluster.certificates import CertificateRegistry, key_of
 from twistedkv.state.cluster.levels import CERTIFICATE_REGISTRY
@@ -195,6 +197,34 @@ class EncryptedTests(RestoreCase):
         self.add_snapshot(LATER_SERIES, time_s=5000, revision=500)
         self.restored("--bump-revision=100", "--mark-compacted")
         self.assertIn("--bump-revision=600", self.said)
+
+    def test_second_restore_exceeds_the_first(self) -> None:
+        """The default exceeds the revisions of an earlier restore, unless they may be those of this restore."""
+        self.add_snapshot(LATER_SERIES, time_s=5000, revision=1_000_000_500)
+        url = "https://192.0.2.1:2380"
+        several = [f"--initial-cluster=default={url},b=https://192.0.2.2:2380", f"--initial-advertise-peer-urls={url}"]
+        for number, (options, billions) in enumerate((([], 2), ([*several, "--none-started"], 2), (several, 1))):
+            self.data = self.directory / str(number)
+            self.restored(*options)
+            with closing(encrypted(sqlite_at(self.data / "twistedkv.db"), self.keyring)) as backend:
+                backend.open()
+                self.assertEqual(load_state(backend, load_config({}, {})).store.revision // 10**9, billions)
+
+    def test_unreadable_trust_file(self) -> None:
+        """A restore does not go on without revocations that it may be able to read at the next attempt."""
+        self.add_snapshot(LATER_SERIES, time_s=5000)
+        self.add_trust(self.member, authority(self.old), last=40)
+        self.replace_authority()
+        self.replace_authority(LATER_SERIES)
+        files = list(self.store.glob("changes/*/trust-*"))
+        self.assertEqual(len(files), 3)
+        for file in files:
+            saved = file.replace(self.directory / "saved")
+            file.mkdir()  # Even root cannot read this.
+            self.assertNotEqual(self.restore().exit_code, 0)
+            file.rmdir()
+            saved.replace(file)
+        self.restored()
 
     def test_trust_of_a_later_series_counts(self) -> None:
         """The CA and the revocations of a series that was restored from this one count.

@@ -91,7 +91,7 @@ class RestoreTests(FileCase):
         begins after the entries that have added them."""
         options = ("--name", "m2", "--initial-cluster", CLUSTER)
         loaded = self.restored(*options, "--initial-advertise-peer-urls", "http://192.0.2.2:2380")
-        self.assertEqual((loaded.store.revision, sorted(loaded.store.index)), (7, [b"a", b"\xff\x00"]))
+        self.assertEqual((loaded.store.revision, sorted(loaded.store.index)), (1_000_000_007, [b"a", b"\xff\x00"]))
         self.assertEqual(sorted(lease.id for lease in loaded.lessor), [-5, 0x77])
         self.assertEqual((loaded.auth.enabled, loaded.auth.has_role("root", "root")), (True, True))
         self.assertEqual(sorted(each.name for each in loaded.membership.members.values()), ["m1", "m2"])
@@ -109,7 +109,34 @@ class RestoreTests(FileCase):
         loaded = self.restored("--bump-revision", "1000", "--mark-compacted")
         self.assertEqual((loaded.store.revision, loaded.store.compacted), (1007, 1007))
         self.assertEqual(sorted(loaded.store.index), [b"a", b"\xff\x00"])
-        self.assertIn("--mark-compacted required", str(self.restore("--bump-revision", "1").exception))
+
+    def test_clients_reload_by_default(self) -> None:
+        """Old revisions are compacted, with or without etcdutl's options. Only --bump-revision=0 keeps the history."""
+        for number, (options, expected) in enumerate(
+            {
+                "": (1_000_000_007, 1_000_000_007),
+                "--mark-compacted": (1_000_000_007, 1_000_000_007),
+                "--bump-revision=5": (12, 12),
+                "--bump-revision=0": (7, 4),
+            }.items()
+        ):
+            self.data_dir = self.directory / str(number)
+            store = self.restored(*options.split()).store
+            self.assertEqual((store.revision, store.compacted), expected)
+
+    def test_contradicting_revision_options(self) -> None:
+        """An exact copy has no compaction of its own."""
+        self.refusal("--bump-revision=0", "--mark-compacted")
+
+    def test_members_with_different_revisions(self) -> None:
+        """Members have the same cluster ID only if they have the same revision."""
+        options = ("--name=m2", f"--initial-cluster={CLUSTER}", "--initial-advertise-peer-urls=http://192.0.2.2:2380")
+        members = []
+        for number, bump in enumerate(([], ["--bump-revision=1000000000"], ["--bump-revision=0"])):
+            self.data_dir = self.directory / str(number)
+            members.append(set(self.restored(*options, *bump).membership.members))
+        self.assertEqual(members[0], members[1])
+        self.assertNotEqual(members[0], members[2])
 
     def test_a_log_elsewhere(self) -> None:
         """--wal-dir puts the log into another directory, where the member finds it."""
@@ -224,7 +251,7 @@ class RestoreTests(FileCase):
     def test_repeated(self) -> None:
         """A restore that was killed at its very end can be repeated. tests/long has all earlier moments."""
         self.assertEqual(self.restore().exit_code, 0)
-        self.assertEqual(self.restored().store.revision, 7)
+        self.assertEqual(self.restored().store.revision, 1_000_000_007)
 
     def test_data_that_was_used(self) -> None:
         """A repetition never replaces another restore, nor a member that has written to its log or database."""

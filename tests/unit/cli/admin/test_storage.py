@@ -112,7 +112,10 @@ class CheckTests(StorageCase):
         """A snapshot of etcd, in which old revisions were compacted, becomes a database without faults."""
         snapshot = self.directory / "snapshot.db"
         snapshot.write_bytes(saved(buckets()))
-        for name, options in (("plain", ()), ("bumped", ("--bump-revision", "1000", "--mark-compacted"))):
+        for name, options in (
+            ("plain", ("--bump-revision=0",)),
+            ("bumped", ("--bump-revision", "1000", "--mark-compacted")),
+        ):
             place = self.directory / name
             restored = CliRunner().invoke(
                 main, ("snapshot", "restore", str(snapshot), "--data-dir", str(place), *options)

@@ -96,7 +96,7 @@ class ShippingCase(WiredCase):
 
     def restore(self, *options: str) -> Result:
         self.data = Path(tempfile.mkdtemp(dir=self.store.parent))
-        return self.tkv("restore", "--data-dir", str(self.data), *options)
+        return self.tkv("restore", "--data-dir", str(self.data), "--bump-revision=0", *options)
 
     def restored(self, *options: str) -> dict[str, object]:
         result = self.restore(*options)
