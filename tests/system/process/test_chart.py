@@ -349,6 +349,8 @@ class MembersTests(ChartCase):
         start_together(pods)
         self.assertEqual(third.tkv("get", "greeting"), "greeting\nhello\n")
         self.assertEqual((third.working_directory / "pki" / "ca.crt").read_text(), authority)
+        revisions = {json.loads(pod.tkv("get", "greeting", "-w", "json"))["header"]["revision"] for pod in pods}
+        self.assertEqual(revisions, {1_000_000_002})
         first.tkv("put", "greeting", "later")
         first.restart()
         self.assertEqual(first.tkv("get", "greeting"), "greeting\nlater\n")
