@@ -164,10 +164,10 @@ def parse_seconds(text: str) -> int:
 
 
 def parse_domain(text: str) -> str:
-    """Parse a DNS name, which may be empty."""
+    """Parse a DNS name, which may be empty. A final dot stays, because it turns off the search list."""
     if text and not is_host_name(text):
         raise ValueError
-    return text.rstrip(".")
+    return text
 
 
 def parse_ciphers(text: str) -> str:

@@ -383,9 +383,9 @@ class ValueTests(_Case):
         self.assertIs(self.load(initial_cluster_state="existing").initial_cluster_state, ClusterState.EXISTING)
 
     def test_discovery(self) -> None:
-        """With --discovery-srv there is no default for --initial-cluster; a final dot of the domain is dropped."""
+        """With --discovery-srv there is no default for --initial-cluster; a final dot of the domain is kept."""
         config = self.load(discovery_srv="example.com.", discovery_srv_name="two")
-        self.assertEqual((config.discovery_srv, config.discovery_srv_name), ("example.com", "two"))
+        self.assertEqual((config.discovery_srv, config.discovery_srv_name), ("example.com.", "two"))
         self.assertEqual(config.initial_cluster, {})
 
     def test_has_others(self) -> None:
