@@ -80,7 +80,7 @@ class LostVoteTests(LostDiskCase):
         self.lose_second_copy(is_stale_member_first=False)
 
     def test_the_write_is_lost_without_the_comparison(self):
-        self.patch(MemberHistories, "admit", lambda *_: None)
+        self.patch(MemberHistories, "admit", lambda *_, **__: None)
         self.assertRaises(Violation, self.lose_second_copy, is_stale_member_first=False)
 
 
@@ -125,5 +125,5 @@ class LastCopyTests(LostDiskCase):
         self.assertEqual(self.owner_in_last_copy(), [b"shop"])
 
     def test_it_is_overwritten_without_the_comparison(self):
-        self.patch(MemberHistories, "admit", lambda *_: None)
+        self.patch(MemberHistories, "admit", lambda *_, **__: None)
         self.assertEqual(self.owner_in_last_copy(), [b"nobody"])

@@ -1,5 +1,6 @@
 """The faulty members of the long tests can still be built, and some of them are detected in short runs."""
 
+import re
 from inspect import Parameter, isfunction, signature
 from pathlib import Path
 from typing import Any
@@ -60,14 +61,17 @@ class SabotageTests(SynchronousTestCase):
 
 class SafeguardCase(SeedsCase):
     def assert_noticed(self, safeguard: str, symptom: str, **changes: Any) -> None:
+        """Some seed must show the symptom. Others may end earlier, with another effect of the same fault."""
+        others = []
         for seed in _SEEDS:
             try:
                 with scratch() as directory, sabotage.LACKING[safeguard]():
                     run_seed(seed, Path(directory), **_UNEQUAL | changes)
             except Violation as violation:
-                self.assertRegex(str(violation.__cause__), symptom)
-                return
-        self.fail(f"{_SEEDS} have passed without {safeguard}")
+                if re.search(symptom, str(violation.__cause__)):
+                    return
+                others.append(str(violation.__cause__))
+        self.fail(f"without {safeguard}, {_SEEDS} show only {others}")
 
 
 @slow

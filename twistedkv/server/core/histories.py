@@ -57,11 +57,12 @@ class MemberHistories:
         """The binding IDs, including this member's own."""
         return _text(self._binding())
 
-    def admit(self, sender: int, announcement: str) -> str | None:
+    def admit(self, sender: int, announcement: str, *, is_checking: bool) -> str | None:
         """Remember the IDs that a member announces. Returns why that member must be refused, if it must.
 
         If the sender knows this member with other data, this one stops if it is alone, or if it has yet to start in a
-        cluster with the sender. So a forgotten member cannot stop a restored cluster of several members.
+        cluster with the sender. So a forgotten member cannot stop a restored cluster of several members. During
+        ``InitialCorruptCheck``, it also stops if several members have begun another history.
         """
         theirs, members = _parse(announcement), self._members.members
         lost = sorted(member for member, ours in self._binding().items() if theirs.get(member, ours) != ours)
@@ -72,7 +73,8 @@ class MemberHistories:
                 f"restored. If most members still have theirs, run `tkv member replace {names[0]}`; otherwise see "
                 "`tkv help different histories`"
             )
-            if self._me in lost and (len(members) <= 1 or (sender in members and not self._has_started(self._me))):
+            is_new = len(members) <= 1 or (sender in members and not self._has_started(self._me))
+            if (is_new and self._me in lost) or (is_checking and sender in members and len(lost) > 1):
                 self._halt(Failure(OtherHistoryError(refusal)))
             return refusal
         if not theirs.items() <= self._known.items():

@@ -244,7 +244,7 @@ class Replicator:
         return self.member_histories.announcement()
 
     def admit(self, member_id: int, histories: str) -> str | None:
-        return self.member_histories.admit(member_id, histories)
+        return self.member_histories.admit(member_id, histories, is_checking=self._on_held is not None)
 
     def members_json(self) -> bytes:
         return members_json(self.applier.membership.listed())

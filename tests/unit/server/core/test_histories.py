@@ -74,6 +74,16 @@ class HistoriesTests(WiredCase):
         self.assertFalse(self.admits(2, "1=a 2=b"))
         self.assertFalse(self.one.member.stopped)
 
+    def test_the_initial_check_stops_a_member_only_beside_another_cluster(self):
+        self.publish(self.one, self.two, self.three)
+        self.assertTrue(self.admits(2, "2=a 3=b"))
+        self.assertFalse(self.admits(2, "2=c 3=d"))
+        self.one.member.cluster.replication.hold_entries(lambda leader: None)
+        self.assertFalse(self.admits(2, "2=c"))
+        self.assertEqual(self.one.failures, [])
+        self.assertFalse(self.admits(2, "2=c 3=d"))
+        self.assertEqual([type(error) for error in self.one.failures], [OtherHistoryError])
+
     def test_a_single_member_stops(self):
         """It has bootstrapped again with the options of the first member of a cluster that has grown."""
         for station in self.running():
