@@ -12,7 +12,7 @@ from tests.support.servers.cases.case import ServerCase
 from tests.support.servers.cases.owncertificates import OwnCertificatesProcess
 from tests.support.servers.cases.standby import standby_options
 from tests.support.servers.launchers.cluster import until
-from tests.support.servers.launchers.postgresql import Server
+from tests.support.servers.launchers.postgresql import Server, connect
 from tests.support.servers.launchers.processes import HANG_S
 from twistedkv.client import Client, Key
 from twistedkv.errors import Code, KVError, NotServingError
@@ -97,6 +97,17 @@ class LostWritesTests(StandbyCase):
         standby.resume()
         self.assertEqual(standby.wait_for_end(HANG_S), 1)
         self.assertIn(str(record), standby.log_tail())
+
+    def test_no_new_member_in_an_emptied_database(self) -> None:
+        active, standby, database = self.pair.active, self.pair.standby, self.pair.database
+        until("the standby has seen the member", (standby.directory / "data" / "twistedkv.db.index").exists)
+        standby.stop()
+        active.stop()
+        with connect(database.url) as connection:
+            connection.execute("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+        done = standby.run_to_end()
+        self.assertEqual(done.returncode, 2, done.stderr)
+        self.assertIn("twistedkv.db.url", done.stderr)
 
 
 class SuspendedProcessTests(SuspendedProcessMixin, StandbyCase):

@@ -32,7 +32,7 @@ _FOREIGN_NAMES = {
 _OF_OTHERS = re.compile(
     r"\w+_SERVICE_(HOST|PORT\w*)=|\w+_PORT_\d+_(TCP|UDP|SCTP)|\w+_PORT=(tcp|udp|sctp)://"  # A Kubernetes Service.
     r"|\w+_ENV_|\w+_NAME=/[^/]+/[^/]+$"  # Docker's links also set these.
-    r"|[A-Z]+_(VERSION|ENDPOINTS)=|ETCD_(CONF_FILE|LOG_OUTPUT)="  # Images, clients and etcd's old packages.
+    r"|[A-Z]+_(VERSION|ENDPOINTS|REPLICAS)=|ETCD_(CONF_FILE|LOG_OUTPUT)="  # Images, clients and etcd's old packages.
 )
 
 _log = Logger()
@@ -122,7 +122,7 @@ def _check_unknown_variable(variable: str, flags: Iterable[str]) -> None:
     """Refuse a variable that resembles an option, and log any other."""
     prefix = next(prefix for prefix in (DEFAULT_PREFIX, *ENVIRONMENT_PREFIXES) if variable.startswith(prefix))
     options, name = [flag.upper().replace("-", "_") for flag in flags], variable.removeprefix(prefix).upper()
-    advice = nearest(options, name, prefix)
+    advice = nearest(options, name, prefix, cutoff=0.75)  # Below this, LOG_DIR would resemble WAL_DIR.
     # Many scripts and images have variables of their own with etcd's prefix, so it needs a closer match.
     if advice and (prefix != "ETCD_" or get_close_matches(name, options, cutoff=0.9)):
         raise ConfigError(f"unknown environment variable {variable}{advice} Rename or unset it")
@@ -202,11 +202,11 @@ def _with_home(kind: ValueType[Any], setting: RawSetting) -> RawSetting:
     return setting._replace(text=",".join(paths))
 
 
-def nearest(options: Iterable[str], name: str, dashes: str) -> str:
+def nearest(options: Iterable[str], name: str, dashes: str, cutoff: float = 0.6) -> str:
     """The end of a message about an unknown ``name``: a suggestion of the most similar option, if there is one."""
     by_flag = {option.lower().replace("_", "-"): option for option in options}
     meant = [by_flag[flag] for flag in _FOREIGN_NAMES.get(name.lower().replace("_", "-"), ()) if flag in by_flag]
-    found = meant or get_close_matches(name, by_flag.values(), n=1)
+    found = meant or get_close_matches(name, by_flag.values(), n=1, cutoff=cutoff)
     return f": did you mean {' or '.join(dashes + option for option in found)}?" if found else ""
 
 

@@ -522,7 +522,8 @@ class SourceTests(_Case):
 
     def test_unknown_variable_is_warned_about(self) -> None:
         """Other variables with our prefixes are logged and ignored, as in etcd."""
-        names = ("ETCD_BASE_DIR", "ETCD_PEER_CA_FILE", "ETCD_ROOT_PASSWORD", "TWISTEDKV_PRODUCTION", "TWISTEDKV_SCALE")
+        names = ("ETCD_BASE_DIR", "ETCD_PEER_CA_FILE", "ETCD_ROOT_PASSWORD")
+        names += tuple(f"TWISTEDKV_{name}" for name in ("LOG_DIR", "NAMESPACE", "PASSWORD", "PRODUCTION", "TAG"))
         load_config({}, dict.fromkeys((*names, "NAME", "TWISTEDKVCTL_CERT", "ETCDCTL_CERT"), "1"))
         self.assertEqual([re.findall(r"\w+_\w+", event)[0] for event in self.events], list(names))
 

@@ -287,7 +287,8 @@ def replacement_danger(cluster: ClusterStatus, plan: ReplacementPlan) -> str | N
     votes, unreachable = len(cluster.voters), cluster.unreachable
     quorum = votes // 2 + 1
     if votes - len(unreachable) < quorum:
-        return f"{quorum} of {votes} members must respond, but these do not: {names_of(unreachable)}"
+        advice = "if they are lost for good, see `tkv help clustering quorum`"
+        return f"{quorum} of {votes} members must respond, but these do not: {names_of(unreachable)}; {advice}"
     others = [voter for voter in unreachable if voter != old]
     if others:  # The cluster would reject the new member, too.
         return f"{names_of(others)} does not respond, so the cluster could lose its quorum; start or remove it first"

@@ -198,10 +198,10 @@ def check_no_former_directory(directory: Path, members: Collection[str], *, impo
 
 
 def _is_locked(file: Path) -> bool:
-    """Whether a process has locked the file. Does not try to lock it, which could make a member's start fail."""
+    """Whether a process has locked the file."""
     try:
-        found = file.stat()
-        locks = Path("/proc/locks").read_text()
-    except OSError:
-        return False
-    return f" {os.major(found.st_dev):02x}:{os.minor(found.st_dev):02x}:{found.st_ino} " in locks
+        with file.open("rb") as opened:
+            fcntl.flock(opened, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False

@@ -46,8 +46,9 @@ def check_index(data_dir: Path, history: bytes, last_index: int, *, is_forced: b
 
 def _recorded(data_dir: Path, history: bytes) -> int:
     try:
-        return int((data_dir / _NAME).read_text().removeprefix(f"{history.hex()} "))
-    except OSError, ValueError:  # There is no record, or it is that of another WAL.
+        recorded, index = (data_dir / _NAME).read_text().split(" ")
+        return int(index) if recorded == history.hex() else 0
+    except OSError, ValueError:  # There is no record, or one of 1.5.0, which does not name its WAL.
         return 0
 
 

@@ -248,7 +248,7 @@ class _Assembly:
         address.explain()
         with leaderless.watching():
             await tasks.become_ready()
-        await address.wait_for_former_leader()
+        await address.wait_for_former_peers()
         await address.settle()
         remember_address(config)
         self._repair.caught_up(applier.store.revision)

@@ -20,7 +20,7 @@ from twistedkv.api.rest.site import NoHandlers
 from twistedkv.api.standby import StandbyEndpoints, refused_methods
 from twistedkv.app.data.lastindex import save_index
 from twistedkv.app.data.preloader import KeyPreloader
-from twistedkv.app.data.urls import without_password
+from twistedkv.app.data.urls import record_storage, recorded_storage, without_password
 from twistedkv.app.data.wal import wal_database
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.pki.files.directory import CertificateFileError
@@ -90,7 +90,11 @@ class StandbyService(Service):
         self._standby = Standby(LockMonitor(database), StorageWorker(reactor, "standby"), reactor, self._begin_waiting)
 
     def _record(self, meta: Mapping[bytes, bytes]) -> None:
-        save_index(self._config.data_dir, meta.get(META_HISTORY, b""), int(meta.get(META_APPLIED_INDEX, b"0")))
+        """Record how far the member has come, so that this process refuses an older or an emptied database."""
+        if index := int(meta.get(META_APPLIED_INDEX, b"0")):
+            if recorded_storage(self._config.data_dir) is None:
+                record_storage(self._config.data_dir, self._config.storage)
+            save_index(self._config.data_dir, meta.get(META_HISTORY, b""), index)
 
     def _decryption(self, meta: Mapping[bytes, bytes]) -> Decrypt:
         keyring = keyring_of(self._config)  # Read the keys again, because the active process may have got a new key.

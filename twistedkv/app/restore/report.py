@@ -64,7 +64,7 @@ def outcome_lines(source: BackupSource, result: RestoreResult, *, is_test: bool)
     """Which point in time the data has, what has become of the CA, and what will not work."""
     trust = result.trust
     if result.restored is not None:
-        yield from _restore_point_lines(result.restored)
+        yield from _restore_point_lines(result.restored, result.bump_revision)
     yield _OUTCOMES[trust.outcome].format(
         was="can be" if is_test else "was",
         names=names_of(trust.authorities) or "of its data directory",
@@ -87,9 +87,9 @@ def root_login_lines(result: RestoreResult) -> Iterator[str]:
         yield f"  {shlex.join(command)}"
 
 
-def _restore_point_lines(restored: RestoredState) -> Iterator[str]:
+def _restore_point_lines(restored: RestoredState, bump: int) -> Iterator[str]:
     """Which point in time was restored, how far that is from the requested one, and what else the store has."""
-    same = f"--series {restored.series} {restored.point.option}"
+    same = f"--series {restored.series} {restored.point.option}" + (f" --bump-revision {bump}" if bump else "")
     yield f"The data is as of {restored.point}, {_distance(restored)}. For other members, use: {same}"
     if restored.requested_ms is not None:
         yield _what_follows(restored)

@@ -128,7 +128,8 @@ def check_not_started(member: int, clusters: Iterable[RunningCluster]) -> None:
             if info.id == member and info.client_urls:
                 raise BootstrapError(  # Scripts look for the first words, which are etcd's.
                     f"member {member:x} has already been bootstrapped, but has no data here. Correct --data-dir, or "
-                    f"add --import-etcd if it ran etcd. If its data is lost, run `tkv member replace {member:x}`"
+                    f"add --import-etcd if it ran etcd. If its data is lost, run `tkv member replace {info.name}`; "
+                    "for a replica, or without a quorum, see `tkv help cannot rejoin`"
                 )
 
 

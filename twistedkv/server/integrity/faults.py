@@ -46,7 +46,7 @@ class FaultCollector:
         self.count += 1
         self._counts[repair] = self._counts.get(repair, 0) + 1
         texts = self._texts.setdefault(repair, [])
-        if len(texts) < _SHOWN:
+        if len(texts) < _SHOWN or repair is RepairAction.COMPLETE:  # The operator needs the whole list of keys.
             texts.append(text)
 
     def lines(self) -> list[str]:

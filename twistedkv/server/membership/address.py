@@ -22,6 +22,7 @@ from twisted.logger import Logger
 from twistedkv.config.addresses import is_local, is_wildcard, reachable
 from twistedkv.config.urls import MemberURL, is_address, parse_url
 from twistedkv.errors import KVError, PeerURLExistsError
+from twistedkv.protocols.peer.streams import MAX_REDIAL_S
 from twistedkv.protocols.tls.certificates import is_good_for
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.bootstrap.plan import BootstrapError
@@ -88,16 +89,18 @@ class PeerAddress:
                 advertised=_text(self._advertised),
             )
 
-    async def wait_for_former_leader(self) -> None:
-        """Before an empty single member serves, let a leader that knows it with data send a heartbeat, which stops it.
+    async def wait_for_former_peers(self) -> None:
+        """Before an empty single member serves, let members that know it with data connect, which stops it.
 
         The first member of a cluster that has grown since has no other member to ask. Nobody can connect to one that
-        has just created its own CA, or listens on a random port.
+        has just created its own CA, or listens on a random port. On loopback, where tests start many members, this
+        waits only for a leader's heartbeat.
         """
         config, is_empty = self._config, self._member.state.applier.store.revision == 1
         is_reachable = not config.makes_peer_certificates and all(url.port for url in config.listen_peer_urls)
         if self._is_alone() and is_empty and is_reachable:
-            await deferLater(self._member.reactor, 2 * config.heartbeat_interval_ms / 1000)
+            redial_s = 0.0 if all(map(is_local, self._advertised)) else MAX_REDIAL_S
+            await deferLater(self._member.reactor, redial_s + 2 * config.heartbeat_interval_ms / 1000)
 
     async def settle(self) -> None:
         """Record the advertised URLs if the member has moved. Call it when the member has caught up with the log.

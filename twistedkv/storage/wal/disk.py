@@ -26,7 +26,7 @@ def sync_fully(fd: int) -> None:
             fcntl.fcntl(fd, request)
             return
         except OSError as error:
-            if error.errno != errno.ENOTSUP:  # Network file systems lack this request.
+            if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):  # Some file systems lack this request.
                 raise
     os.fsync(fd)
 

@@ -46,6 +46,13 @@ class LastIndexTests(SynchronousTestCase):
         self.clock.advance(INTERVAL_S)
         self.assert_saved()
 
+    def test_a_record_of_1_5(self) -> None:
+        """It may be from before a restore of a backup."""
+        (self.directory / "twistedkv.db.index").write_text("100\n")
+        check_index(self.directory, HISTORY, 1, is_forced=False)
+        self.clock.advance(INTERVAL_S)
+        self.assert_saved()
+
     def test_a_forced_start(self) -> None:
         """It accepts the loss, also for later starts."""
         self.clock.advance(INTERVAL_S)

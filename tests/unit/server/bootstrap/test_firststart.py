@@ -137,7 +137,7 @@ class NewClusterTests(_Case):
         self.serve(2, self.members(1, 2, 3))
         self.serve(3, self.members(1, 2, 3, started=[1, 2, 3]))
         me = self.members(1)[0].id
-        self.assertIn(f"tkv member replace {me:x}", self.refusal(self.found(self.config(1, 2, 3))))
+        self.assertIn(f"{me:x} has already been bootstrapped", self.refusal(self.found(self.config(1, 2, 3))))
         self.assert_quiet()
 
     def test_invalid_answers(self) -> None:
@@ -205,8 +205,8 @@ class ExistingClusterTests(_Case):
     def test_started_before(self) -> None:
         """A member that has lost its log is refused, even if only the last answer knows that it has run."""
         self.serve(2, self.added(1, 2, 3))
-        self.serve(3, [replace(each, client_urls=("http://c",)) for each in self.added(1, 2, 3)])
-        self.assertIn("tkv member replace 33", self.refusal(self.found(self.existing(1, 2, 3))))
+        self.serve(3, [replace(each, name="m1", client_urls=("http://c",)) for each in self.added(1, 2, 3)])
+        self.assertIn("tkv member replace m1", self.refusal(self.found(self.existing(1, 2, 3))))
 
     def test_advertised_urls_do_not_matter(self) -> None:
         """The cluster already knows the member's URLs, so they may differ from the advertised ones."""

@@ -6,6 +6,7 @@ from twisted.internet.defer import Deferred
 
 from tests.support.members.wires import WiredCase
 from tests.support.security.pki import ensure_certificates
+from twistedkv.protocols.peer.streams import MAX_REDIAL_S
 from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.server.membership.address import DIAL_WAIT_S, PeerAddress
 from twistedkv.server.membership.reconfiguration import Reconfiguration
@@ -35,6 +36,18 @@ class AddressTests(WiredCase):
     def assert_recorded(self, url: str) -> None:
         for each in self.running():
             self.assertEqual(each.member.cluster.membership.members[1].peer_urls, (url,))
+
+    def test_empty_single_member_waits_for_former_peers(self) -> None:
+        """Without a leader, they only connect once a second. A member with data does not wait."""
+        (station,) = self.cluster(1, listen_peer_urls=OLD, initial_advertise_peer_urls=OLD)
+        self.leader()
+        address = PeerAddress(station.member, Reconfiguration(station.member, self.clock.seconds), lambda: False)
+        waiting = Deferred.fromCoroutine(address.wait_for_former_peers())
+        self.run_for(MAX_REDIAL_S)
+        self.assertNoResult(waiting)
+        self.until(lambda: waiting.called)
+        self.done(station.put(b"k", b"v"))
+        self.successResultOf(address.wait_for_former_peers())
 
     def test_moved(self) -> None:
         """If nobody reaches it, it tells the others, even if they have no quorum without it."""

@@ -40,7 +40,8 @@ class FullSyncTests(SynchronousTestCase):
         self.assertEqual(self.sync(), ["full"])
 
     def test_file_system_without_the_request(self) -> None:
-        self.assertEqual(self.sync(errno.ENOTSUP), ["full", "plain"])
+        for error_number in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):
+            self.assertEqual(self.sync(error_number), ["full", "plain"])
 
     def test_a_failure_is_not_hidden(self) -> None:
         self.assertRaises(OSError, self.sync, errno.EIO)

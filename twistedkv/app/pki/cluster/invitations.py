@@ -40,7 +40,7 @@ _MEMBER_NAMES: Final = (SERVER_NAME, PEER_NAME, CLIENT_NAME)
 _MAX_NAME_BYTES: Final = 64  # RFC 5280, ub-common-name
 _PUBLIC_KEY_BYTES: Final = 32  # The size of an Ed25519 public key.
 _MAX_ENDPOINTS: Final = 3  # The maximum number of endpoints in a token.
-_USED: Final = "this invitation was already used; ask for a new one"
+_USED: Final = "this invitation was already used; ask for a new one, for a lost member with `tkv member replace`"
 
 
 class InvitationIssuer:
