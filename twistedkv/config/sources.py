@@ -27,6 +27,7 @@ _FOREIGN_NAMES = {
     **dict.fromkeys(("database", "database-url", "db", "db-url", "backend"), ("storage",)),
     **dict.fromkeys(("port", "listen-port", "client-port", "peer-port"), ("listen-client-urls", "listen-peer-urls")),
     **dict.fromkeys(("ca-file", "cacert"), ("trusted-ca-file",)),
+    "join-token": ("join",),
 }
 # Matches NAME=VALUE for the variables that have our prefixes, but belong to other programs.
 _OF_OTHERS = re.compile(

@@ -508,6 +508,7 @@ class SourceTests(_Case):
         """The error names the option that was meant, and does not show the value."""
         for name, meant in {
             "TWISTEDKV_NMAE": "TWISTEDKV_NAME",
+            "TWISTEDKV_JOIN_TOKEN": "TWISTEDKV_JOIN",
             "TWISTEDKV_ENCRYPTION_KEYFILE": "TWISTEDKV_ENCRYPTION_KEY_FILE",
             "TWISTEDKV_CONFIGFILE": "TWISTEDKV_CONFIG_FILE",
             "TWISTEDKV_data_dir": "TWISTEDKV_DATA_DIR",
