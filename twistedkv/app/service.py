@@ -25,7 +25,7 @@ from twistedkv.app.data.urls import keeps_data, record_storage, recorded_storage
 from twistedkv.app.freeports import real_ports
 from twistedkv.app.hints import explain_port
 from twistedkv.app.member.directory import DataDirectoryService
-from twistedkv.app.pki.files.automatic import explain_certificates, remember_authority
+from twistedkv.app.pki.files.automatic import explain_certificates
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.pki.renewal import CertificatesService
 from twistedkv.app.platform import Platform
@@ -243,7 +243,6 @@ class MemberService(OrderedMultiService):
             await self._start_with_retries(certificates)
         if self._phase in (_Phase.FAILED, _Phase.REPAIRING):
             return  # The member has stopped itself, and is about to be closed.
-        remember_authority(self.config)
         if self.config.makes_client_certificates and any(url.secure for url in self.config.listen_client_urls):
             explain_certificates(certificates.config)
         _warn_of_plaintext(self.config)

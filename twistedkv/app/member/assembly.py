@@ -94,6 +94,7 @@ async def start_member(
     await assembly.catch_up(on_failure)
     await assembly.start_reconciler()
     assembly.include_metrics()
+    tree.getServiceNamed("certificates").remember_authority()
     await assembly.serve_clients()
     _log.info("ready to serve client requests")
 

@@ -11,7 +11,12 @@ from twisted.logger import Logger
 from twistedkv.app.data.wal import check_wal_was_moved, wal_database_of
 from twistedkv.app.pki.cluster.joining import join
 from twistedkv.app.pki.files.authority import keeps_key_elsewhere
-from twistedkv.app.pki.files.automatic import makes_certificates, renew_own_certificates, with_own_certificates
+from twistedkv.app.pki.files.automatic import (
+    makes_certificates,
+    remember_authority,
+    renew_own_certificates,
+    with_own_certificates,
+)
 from twistedkv.app.pki.files.clock import clock_range_at
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.pki.files.options import why_not_managed
@@ -85,6 +90,10 @@ class CertificatesService(PeriodicTask):
     def report(self, error: BaseException) -> None:
         """Log why a renewal has failed."""
         _log.warn("cannot renew the certificates: {error}", error=error)
+
+    def remember_authority(self) -> None:
+        """Record that the member has a CA, if it does. Call this before it serves clients."""
+        remember_authority(self._given)
 
     def renew(self) -> None:
         """Replace the certificates that are due now. TLS contexts reload changed files. Blocks briefly.
