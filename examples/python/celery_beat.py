@@ -1,7 +1,7 @@
 """A Celery application with a periodic task, whose scheduler runs on one of several machines.
 
 Set ``CELERY_BROKER_URL``. On every machine, run ``celery -A celery_beat worker``, and let a service manager run and
-restart ``tkv lock beat --stop-if-lost -- celery -A celery_beat beat``.
+restart ``tkv lock beat -- celery -A celery_beat beat``.
 """
 
 from celery import Celery

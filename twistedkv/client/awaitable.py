@@ -3,7 +3,6 @@
 import asyncio
 import inspect
 import sys
-import warnings
 from collections.abc import AsyncGenerator, Awaitable, Callable, Container, Coroutine, Generator
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -34,7 +33,7 @@ class AwaitableDeferred[T](Deferred[T], Coroutine[Any, Any, T]):
         call: the method that has returned it, for errors.
         is_early: no asyncio loop was running when that method was called.
         take_back: called with the result if the caller is cancelled before it gets it; None: the result is dropped.
-        is_condition: programs test the result with ``if``, so a test of this object causes a warning.
+        is_condition: programs test the result with ``if``, so a test of this object is an error.
         loops: the asyncio loops that may await an early call.
         forwarded_to: the asyncio loop or the reactor that makes the call, if the method was called in another thread.
     """
@@ -58,7 +57,7 @@ class AwaitableDeferred[T](Deferred[T], Coroutine[Any, Any, T]):
 
     def __bool__(self) -> bool:
         if self.is_condition or self.forwarded_to is not None:
-            warnings.warn(f"{self.call}(…) is always true unless you await it", RuntimeWarning, stacklevel=2)
+            raise TypeError(f"{self.call}(…) has no truth value; await it, or compare it with None")
         return True
 
     def __await__(self) -> Generator[Any, Any, T]:

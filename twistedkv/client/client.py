@@ -8,7 +8,6 @@ from typing import Any, cast, overload
 
 from google.protobuf.message import Message
 from twisted.internet.defer import Deferred
-from twisted.logger import Logger
 
 from twistedkv.client.asyncioreactor import ChannelPerLoop, forward_log_events
 from twistedkv.client.awaitable import AwaitableDeferred, returns_deferred
@@ -16,7 +15,7 @@ from twistedkv.client.concurrency.decoded import DecodedMirror
 from twistedkv.client.concurrency.election import Election
 from twistedkv.client.concurrency.leading import Leading
 from twistedkv.client.concurrency.lease import Lease
-from twistedkv.client.concurrency.lock import LeasedLock, Lock
+from twistedkv.client.concurrency.lock import Lock
 from twistedkv.client.concurrency.mirror import Mirror
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
@@ -26,7 +25,7 @@ from twistedkv.client.kv.changes import Change, Changes
 from twistedkv.client.kv.expiring import checked_ttl, delete_with_lease, put_expiring
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.times import revision_at, times_of
-from twistedkv.client.kv.txn import GrantedLease, Outcome, granted_id, put_request
+from twistedkv.client.kv.txn import GrantedLease, Outcome, put_request
 from twistedkv.client.kv.values import decoded, on_json, replace_value, to_json
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.opening import ChannelOpener, describe
@@ -49,8 +48,6 @@ from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.deferreds import shielded
 from twistedkv.scheduling.durations import in_seconds, in_whole_seconds
 from twistedkv.scheduling.reactor import Reactor
-
-_log = Logger()
 
 
 class Pairs(list[KeyValue]):
@@ -330,7 +327,7 @@ class Client:
             previous: also deliver the value before each change, as :attr:`Change.previous`.
         """
         if key and prefix:
-            _log.warn('watching only the key {key!r}; for a prefix, call watch(prefix="config/")', key=key)
+            raise ValueError('pass a key or a prefix, not both; for a prefix, call watch(prefix="config/")')
         start, end = (as_bytes(key), b"") if key else prefix_range(prefix)
         request = WatchCreateRequest(key=start, range_end=end, start_revision=revision, prev_kv=previous)
         return Changes(Watcher(self.channel, request))
@@ -390,13 +387,18 @@ class Client:
         timeout_s = None if timeout_s is None else in_seconds(timeout_s)
         if timeout_s is not None and timeout_s < 0:
             raise ValueError("timeout_s must not be negative; None means no limit")
-        if lease is None:
-            return LeasedLock(self.channel, as_bytes(name), checked_ttl(ttl_s), timeout_s)
-        return Lock(self.channel, as_bytes(name), granted_id(lease), lease, timeout_s)
+        return Lock(self.channel, as_bytes(name), lease, checked_ttl(ttl_s), timeout_s)
 
-    def election(self, name: str | bytes, lease: GrantedLease | None = None) -> Election:
-        """Return an election. Without a lease, you can only observe it. Most programs should use :meth:`leading`."""
-        return Election(self.channel, as_bytes(name), granted_id(lease))
+    def election(
+        self, name: str | bytes, lease: GrantedLease | None = None, *, ttl_s: int | timedelta = 10
+    ) -> Election:
+        """Return an election, to campaign in it or to observe it. Most programs should use :meth:`leading`.
+
+        Args:
+            lease: the candidacy ends with this lease. By default, a candidate has a lease of its own until it resigns.
+            ttl_s: the TTL of that lease, which is how long there is no leader if this program crashes.
+        """
+        return Election(self.channel, as_bytes(name), lease, checked_ttl(ttl_s))
 
     # --- recipes that survive outages --------------------------------------------------------------------------------
 
@@ -475,7 +477,7 @@ class Client:
     async def services(self, name: str = "", tag: str = "") -> list[Instance]:
         """Return the passing instances of a service, or of all services, optionally only those with a tag."""
         if tag and not isinstance(tag, str):
-            _log.warn("no instance can have the tag {tag!r}; pass one string", tag=tag)
+            raise TypeError(f"the tag must be one string, not {tag!r}")
         return passing(await read_statuses(self.channel, name, tag))
 
     def catalog(self, name: str = "") -> Catalog:

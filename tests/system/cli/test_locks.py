@@ -30,15 +30,15 @@ class LostLockTests(ProgramCase):
 
     def test_warning(self) -> None:
         """The warning comes while the program is running, and its success does not become the exit status."""
-        command = self.tkv("lock", "job", "--", "sh", "-c", "echo running; read line")
+        command = self.tkv("lock", "job", "--no-stop-if-lost", "--", "sh", "-c", "echo running; read line")
         self.kv.delete_prefix("job/")
         self.assertIn("Warning", command.stderr.readline())
         command.communicate("end\n", timeout=HANG_S)
         self.assertEqual(command.returncode, ExitStatus.LOCK_LOST)
 
     def test_stop_in_an_outage(self) -> None:
-        """--stop-if-lost ends a script and the command that it waits for, which would keep the pipes open."""
-        command = self.tkv("lock", "job", "--ttl=2", "--stop-if-lost", "--", "sh", "-c", "echo a; sleep 600; echo b")
+        """The loss of the lock ends a script and the command that it waits for, which would keep the pipes open."""
+        command = self.tkv("lock", "job", "--ttl=2", "--", "sh", "-c", "echo a; sleep 600; echo b")
         self.server.kill9()
         self.assertEqual((command.communicate(timeout=HANG_S)[0], command.returncode), ("", ExitStatus.LOCK_LOST))
 

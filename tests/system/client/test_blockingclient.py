@@ -1,6 +1,5 @@
 """The client for programs without an event loop, with a real server."""
 
-import asyncio
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -252,15 +251,16 @@ class BlockingClientTests(ServerCase):
                 other.submit(lock.release).result()
                 self.assertEqual(self.kv.count("job/"), 0)
 
-    def test_new_lock_object_waits_while_the_program_has_that_of_the_holder(self) -> None:
+    def test_only_a_block_enters_the_lock_again(self) -> None:
         with self.kv.lease(60) as lease:
             holder = self.kv.lock("job", lease)
             holder.acquire()
-            self.assertRaises(TimeoutError, self.kv.lock("job", lease).acquire, 0.1)
+            for lock in holder, self.kv.lock("job", lease):
+                self.assertRaises(TimeoutError, lock.acquire, 0.1)
+            holder.release()
             with holder, self.kv.lock("job", lease, timeout_s=HANG_S) as inner:
                 self.assertEqual(inner.revision, holder.revision)
-            for _ in range(3):
-                self.assertIs(self.kv.lock("job", lease).acquire(HANG_S), True)
+            self.assertEqual(self.kv.count("job/"), 0)
 
     def test_mirror_starts_when_it_is_read(self) -> None:
         """A mirror starts when it is first read. Its callback may use the client."""
@@ -305,13 +305,13 @@ class BlockingClientTests(ServerCase):
         self.assertEqual([*results, leading.when_lost(0), lease.when_lost(0)], [True] * 4)
 
     def test_async_work(self) -> None:
-        """A leader returns the coroutine of an ``async`` function, with a warning."""
+        """Its coroutine would run outside of the leadership, or never."""
 
         async def work() -> int:
             return 42
 
-        with self.kv.leading("boss") as leading, self.assertLogs("twistedkv.client", "WARNING"):
-            self.assertEqual(asyncio.run(leading.run(work)), 42)
+        with self.kv.leading("boss") as leading:
+            self.assertRaises(TypeError, leading.run, work)
 
     def test_generators_that_use_the_client(self) -> None:
         """An argument can be a generator that reads keys."""

@@ -187,7 +187,7 @@ class ThreadTests(ProgramCase):
 
     def test_warning_in_a_reactor_is_logged_once(self) -> None:
         rest = "from twisted.internet.task import react; react(lambda _: put.addCallback(warn))"
-        warn = "warn = lambda _: Client(sys.argv[1]).services('web', ['v2'])\n"
+        warn = "warn = lambda _: Client(sys.argv[1]).leading('v2').when_leader() and None\n"
         log = "from twisted.python.log import startLogging; startLogging(sys.stdout, setStdout=False)\n"
         for setup, counts in ("", [0, 1]), (log, [1, 0]):
             program = self.python("-c", _PUT + setup + warn + rest, self.server.endpoint, "600")

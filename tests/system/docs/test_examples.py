@@ -83,7 +83,7 @@ class ExampleTests(SynchronousTestCase):
         await names["kv"].close()
 
     def test_locks(self) -> None:
-        """The examples form one program. Only the release of another thread's block logs a warning."""
+        """The example releases its lock."""
         program = "\n".join(python_examples("reference/locks.md"))
         with testing.server() as member:
             done = subprocess.run(
@@ -95,8 +95,7 @@ class ExampleTests(SynchronousTestCase):
                 check=False,
             )
             self.assertEqual((done.returncode, done.stdout.splitlines()), (0, announced(program)), done.stderr)
-            self.assertEqual(len(done.stderr.splitlines()), 1, done.stderr)
-            self.assertEqual(member.client().get_text("shipped"), "yes")
+            self.assertEqual((done.stderr, member.client().count("customers/")), ("", 0))
 
     def test_testing(self) -> None:
         """The program prints what its comment claims, and the tests on the page and in the examples pass."""

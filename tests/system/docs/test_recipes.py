@@ -207,7 +207,7 @@ with kv.mirror_settings("shop/", Settings, lambda new: changes.put((new, kv.coun
         (self.directory / "celery_beat.py").write_text(program.replace("crontab(minute=0)", "0.2"))
         self.environment |= {"CELERY_BROKER_URL": "memory://"}
         tkv = str(Path(sys.executable).with_name("tkv"))
-        command = [tkv, f"--dial-timeout={HANG_S}s", "lock", "beat", "--ttl=5", "--stop-if-lost", "--"]
+        command = [tkv, f"--dial-timeout={HANG_S}s", "lock", "beat", "--ttl=5", "--"]
         command += [sys.executable, "-m", "celery", "-A", "celery_beat", "beat", "--loglevel=info"]
 
         def wait_for_task(beat: subprocess.Popen[str]) -> None:

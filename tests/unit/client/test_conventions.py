@@ -27,10 +27,10 @@ class ConventionTests(MemoryClusterCase):
         return result
 
     def test_truth_of_conditions(self) -> None:
-        """They stay true, or ``[guard] if guard else []`` would drop the guard of a lost lock."""
+        """``first and second`` would drop a condition, and ``if lock.held`` would be true for a lost lock."""
         key = Key("k")
         for condition in key.exists, key.value == "x", key.value, self.kv.lock("job").held:
-            self.assertTrue(self.warned(bool, condition))
+            self.assertRaises(TypeError, bool, condition)
 
     def test_pair_is_not_its_value(self) -> None:
         """A pair can be compared with another pair and with None, but not with a string."""
@@ -42,18 +42,11 @@ class ConventionTests(MemoryClusterCase):
         self.assertEqual([(pair == other, pair != other) for other in (*pairs, None)], [(True, False), (False, True)])
 
     def test_key_and_prefix(self) -> None:
-        """The key is watched."""
-        with self.one_warning():
-            changes = self.run_now(self.kv.watch("a", prefix="b").__aenter__())
-        for key in "b", "a1", "a":
-            self.run_now(self.kv.put(key, ""))
-        self.assertEqual(self.run_now(anext(aiter(changes))).key, b"a")
-        self.run_now(changes.__aexit__())
+        self.assertRaises(ValueError, self.kv.watch, "a", prefix="b")
 
     def test_list_of_tags(self) -> None:
         tags: Any = ["v2"]
-        with self.one_warning():
-            self.assertEqual(self.run_now(self.kv.services("web", tags)), [])
+        self.failureResultOf(self.kv.services("web", tags), TypeError)
 
     def test_granted_twice(self) -> None:
         """The block of a lease that was already granted deletes all its keys."""

@@ -1,22 +1,31 @@
 """Locks and elections among clients, also together with the server's own lock service."""
 
+from typing import NamedTuple
+
 from twisted.internet.defer import CancelledError
 
 from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client.concurrency.election import Election, NobodyElectedError, NotElectedError
 from twistedkv.client.concurrency.lock import Lock, LockLostError
 from twistedkv.errors import LeaseNotFoundError
-from twistedkv.pb.methods import COMPACT, LEASE_GRANT, LEASE_REVOKE, PUT, RANGE, TXN
+from twistedkv.pb.methods import COMPACT, LEASE_GRANT, LEASE_LEASES, LEASE_REVOKE, PUT, RANGE, TXN
 from twistedkv.pb.rpc_pb2 import (
     CompactionRequest,
     Compare,
     LeaseGrantRequest,
+    LeaseLeasesRequest,
     LeaseRevokeRequest,
     PutRequest,
     RangeRequest,
     TxnRequest,
 )
 from twistedkv.pb.v3lock_pb2 import LockRequest
+
+
+class LeaseGiven(NamedTuple):
+    """A lease that the client has not granted itself."""
+
+    id: int
 
 
 class CoordinationCase(MemoryClusterCase):
@@ -36,7 +45,7 @@ class CoordinationCase(MemoryClusterCase):
 
 class LockTests(CoordinationCase):
     def locks(self, *lease_ids: int) -> list[Lock]:
-        return [Lock(self.shared, b"job", lease_id) for lease_id in lease_ids]
+        return [Lock(self.shared, b"job", LeaseGiven(lease_id)) for lease_id in lease_ids]
 
     def test_one_after_the_other(self) -> None:
         """Waiting clients get the lock in the order of their requests, with increasing revisions."""
@@ -56,7 +65,7 @@ class LockTests(CoordinationCase):
     def test_learner(self) -> None:
         """If the first server is a learner, the lock is acquired on another one."""
         self.cluster.learners.add(1)
-        lock = Lock(self.channel(1, 2), b"job", 1)
+        lock = Lock(self.channel(1, 2), b"job", LeaseGiven(1))
         self.run_now(lock.acquire())
         self.assertEqual(self.keys(), [lock.key])
 
@@ -95,14 +104,6 @@ class LockTests(CoordinationCase):
         (lock,) = self.locks(99)
         self.failureResultOf(self.begin(lock.acquire()), LeaseNotFoundError)
 
-    def test_acquired_twice(self) -> None:
-        """Acquiring a lock again with the same lease keeps it."""
-        (lock,) = self.locks(1)
-        self.run_now(lock.acquire())
-        revision = lock.revision
-        self.run_now(lock.acquire())
-        self.assertEqual(lock.revision, revision)
-
     def test_excludes_the_lock_service(self) -> None:
         """Clients of etcd's Lock service wait in the same queue."""
         (lock,) = self.locks(1)
@@ -115,7 +116,7 @@ class LockTests(CoordinationCase):
 
 class ElectionTests(CoordinationCase):
     def candidate(self, lease_id: int) -> Election:
-        return Election(self.shared, b"boss", lease_id)
+        return Election(self.shared, b"boss", LeaseGiven(lease_id))
 
     def observe(self) -> list[bytes]:
         seen: list[bytes] = []
@@ -157,23 +158,46 @@ class ElectionTests(CoordinationCase):
         self.failureResultOf(self.begin(election.proclaim(b"x")), NotElectedError)
         self.run_now(election.resign())
 
-    def test_campaign_without_a_lease(self) -> None:
-        election = self.candidate(0)
-        with self.one_warning():
-            self.run_now(election.campaign("a"))
-        self.assertEqual(self.run_now(election.leader()).value, b"a")
+    def test_candidates_without_a_lease(self) -> None:
+        """Each has a lease of its own, from its campaign until it resigns or gives up."""
+        first, second, third = (Election(self.shared, b"boss") for _ in range(3))
+        self.run_now(first.campaign("a"))
+        self.run_now(first.campaign("a2"))
+        waiting, cancelled = self.begin(second.campaign("b")), self.begin(third.campaign("c"))
+        self.assertNoResult(waiting)
+        cancelled.cancel()
+        self.failureResultOf(cancelled, CancelledError)
+        self.run_now(first.resign())
+        self.successResultOf(waiting)
+        self.run_now(second.resign())
+        leases = self.run_now(self.shared.unary(LEASE_LEASES, LeaseLeasesRequest())).leases
+        self.assertEqual((self.keys(), sorted(lease.ID for lease in leases)), ([], [1, 2, 3]))
+
+    def test_campaign_after_the_own_lease_has_ended(self) -> None:
+        election = Election(self.shared, b"boss")
+        self.run_now(election.campaign("a"))
+        self.revoke(self.run_now(election.leader()).lease)
+        self.run_now(election.campaign("b"))
+        self.assertEqual(self.run_now(election.leader()).value, b"b")
+        self.run_now(election.resign())
+
+    def test_two_campaigns_of_one_candidate(self) -> None:
+        election = Election(self.shared, b"boss")
+        for campaign in election.campaign("a"), election.campaign("b"):
+            self.run_now(campaign)
+        self.run_now(election.resign())
+        self.assertEqual(self.keys(), [])
 
     def test_proclaim_while_waiting(self) -> None:
-        """A waiting candidate changes the value that it will have as the leader."""
+        """A waiting candidate cannot proclaim, even if it has led before."""
         first, second = self.candidate(1), self.candidate(2)
         self.run_now(first.campaign("a"))
         self.run_now(first.resign())
         self.run_now(second.campaign("b"))
         self.background(first.campaign("a"))
-        with self.one_warning():
-            self.run_now(first.proclaim("x"))
+        self.failureResultOf(self.begin(first.proclaim("x")), NotElectedError)
         self.run_now(second.resign())
-        self.assertEqual(self.run_now(first.leader()).value, b"x")
+        self.assertEqual(self.run_now(first.leader()).value, b"a")
 
     def test_lost_leadership(self) -> None:
         """A leader whose lease has ended cannot proclaim any more."""
@@ -195,11 +219,11 @@ class ElectionTests(CoordinationCase):
     def test_observers_look_again_after_compaction(self) -> None:
         """After a long outage, an observer gets the current leader, even if the changes were compacted."""
         seen, known = self.observe(), self.candidate(1)
+        writer = self.channel(2)
+        election = Election(writer, b"boss", LeaseGiven(1))
         for value in ("a", "b"):
             self.cluster.down.add(1)
             self.cluster.disconnect(1)
-            writer = self.channel(2)
-            election = Election(writer, b"boss", 1)
             self.run_now(election.campaign(value))
             revision = self.run_now(writer.unary(PUT, PutRequest(key=b"other"))).header.revision
             self.run_now(writer.unary(COMPACT, CompactionRequest(revision=revision)))

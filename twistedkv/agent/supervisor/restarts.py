@@ -125,7 +125,7 @@ class RestartLock:
         self._outage_began_s = None
         report = channel.reactor.callLater(_QUIET_WAIT_S, say, f"waiting for the turn to restart, at {self._name}/")
         try:
-            await first_of(Lock(channel, name, lease.id).acquire(), lease.when_lost())
+            await first_of(Lock(channel, name, lease).acquire(), lease.when_lost())
         finally:
             if report.active():
                 report.cancel()

@@ -21,7 +21,7 @@ from twistedkv.client import methods
 from twistedkv.client.concurrency.contender import Contender, until_deleted
 from twistedkv.client.concurrency.election import Election
 from twistedkv.client.concurrency.lease import Lease
-from twistedkv.client.concurrency.lock import Lock, LockLostError
+from twistedkv.client.concurrency.lock import Lock
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
@@ -30,7 +30,7 @@ from twistedkv.scheduling.deferreds import first_of
 _ELECTION_TTL_S: Final = 60  # etcd client/v3/concurrency/session.go, defaultSessionTTL
 
 
-@click.command(cls=Command, example="lock backup --stop-if-lost -- ./backup.sh --full")
+@click.command(cls=Command, example="lock backup -- ./backup.sh --full")
 @click.argument("arguments", nargs=-1, metavar="NAME [PROGRAM [ARGUMENT]...]")
 @click.option(
     "--ttl",
@@ -42,8 +42,9 @@ _ELECTION_TTL_S: Final = 60  # etcd client/v3/concurrency/session.go, defaultSes
 )
 @click.option("--no-wait", is_flag=True, help="If another client holds the lock, exit immediately with status 75.")
 @click.option(
-    "--stop-if-lost",
-    is_flag=True,
+    "--stop-if-lost/--no-stop-if-lost",
+    default=True,
+    show_default=True,
     help=f"If the lock is lost, send SIGTERM to PROGRAM and its child processes, and SIGKILL after {KILL_AFTER_S} s.",
 )
 @signal_group_option
@@ -58,8 +59,8 @@ def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bo
     exited. If tkv is killed, PROGRAM gets SIGTERM, and SIGKILL after a third of --ttl, or at most 5 s.
 
     The lock is lost if it cannot be renewed for --ttl seconds, or if its key is deleted. Another client can then
-    acquire the lock. The exit status is 76 in that case, unless PROGRAM keeps running and then fails with its own
-    status.
+    acquire the lock, so PROGRAM is stopped, and the exit status is 76. With --no-stop-if-lost, PROGRAM keeps running,
+    and its own status is used if it fails.
     """
     if not arguments:
         usage = "lock takes a lock name argument and an optional command to execute"
@@ -68,11 +69,9 @@ def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bo
 
     async def hold(channel: Channel) -> int:
         async with Lease(channel, ttl_s) as lease:
-            ours = Lock(channel, key_bytes(name), lease.id)
+            ours = Lock(channel, key_bytes(name), lease)
             if not await ours.acquire(blocking=not no_wait):  # Revoking the lease releases the lock.
                 raise CommandError(f"another client has the lock {name}", ExitStatus.LOCKED)
-            if not lease.is_alive:  # The lease was lost in an outage while we waited, so the key is about to expire.
-                raise LockLostError
             if program:
                 return await _run_with_lock(channel, lease, ours, program, stop_if_lost, ttl_s, signals_group)
             if not await _hold_key(channel, lease, ours):
@@ -107,9 +106,9 @@ def elect(arguments: tuple[str, ...], listen: bool) -> None:
 
     async def lead(channel: Channel) -> None:
         async with Lease(channel, _ELECTION_TTL_S) as lease:
-            election = Election(channel, name, lease.id)
+            election = Election(channel, name, lease)
             await election.campaign(typed_bytes(arguments[1]))
-            if not lease.is_alive or not await _hold_key(channel, lease, election):
+            if not await _hold_key(channel, lease, election):
                 raise CommandError("elect: session expired")
             await election.resign()
 
@@ -128,7 +127,7 @@ async def _run_with_lock(
     lost: Deferred[None] = Deferred()
 
     def warn(_: None) -> None:
-        action = "stopping it" if stops else "it keeps running, which --stop-if-lost prevents"
+        action = "stopping it" if stops else "it keeps running"
         with suppress(OSError):  # The program must be stopped even if nobody reads this.
             click.echo(f"Warning: the lock was lost while {program[0]} was running; {action}", err=True)
         lost.callback(None)

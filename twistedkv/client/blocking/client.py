@@ -309,10 +309,17 @@ class BlockingClient:
         thread, client = self._connect()
         return BlockingLock(thread, client.lock(name, lease, ttl_s=ttl_s, timeout_s=timeout_s))
 
-    def election(self, name: str | bytes, lease: GrantedLease | None = None) -> BlockingElection:
-        """Return an election. Without a lease, you can only observe it. Most programs should use :meth:`leading`."""
+    def election(
+        self, name: str | bytes, lease: GrantedLease | None = None, *, ttl_s: int | timedelta = 10
+    ) -> BlockingElection:
+        """Return an election, to campaign in it or to observe it. Most programs should use :meth:`leading`.
+
+        Args:
+            lease: the candidacy ends with this lease. By default, a candidate has a lease of its own until it resigns.
+            ttl_s: the TTL of that lease, which is how long there is no leader if this program crashes.
+        """
         thread, client = self._connect()
-        return BlockingElection(thread, client.election(name, lease))
+        return BlockingElection(thread, client.election(name, lease, ttl_s=ttl_s))
 
     # --- recipes that survive outages --------------------------------------------------------------------------------
 

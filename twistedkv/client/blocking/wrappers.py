@@ -15,7 +15,6 @@ from inspect import iscoroutine
 from typing import Any
 
 from twisted.internet.defer import Deferred, succeed
-from twisted.logger import Logger
 
 from twistedkv.client.blocking.context import BlockingContext
 from twistedkv.client.client import Client
@@ -35,8 +34,6 @@ from twistedkv.errors import KVError
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import Compare
 from twistedkv.scheduling.durations import in_seconds
-
-_log = Logger()
 
 
 class _Block[Wrapped: (Changes, Lease, Lock, Leading, Registration)](BlockingContext):
@@ -160,7 +157,8 @@ class BlockingLock(_Block[Lock]):
         """Release the lock, which another thread may have acquired. This does nothing if the lock is not held.
 
         Raises:
-            RuntimeError: the caller's own :meth:`acquire` has failed, and another thread or task is the holder.
+            RuntimeError: the caller's last :meth:`acquire` has failed since the holder's began, or the holder is the
+                ``with`` block of another thread or task.
         """
         self._thread.run(partial(self._wrapped._release_for, LockCaller()))
 
@@ -196,7 +194,7 @@ class BlockingElection:
         """Change the leader's value without another election.
 
         Raises:
-            NotElectedError: this client is neither the leader nor waiting to become it.
+            NotElectedError: this client is not the leader.
         """
         self._thread.run(lambda: self._election.proclaim(value))
 
@@ -270,7 +268,8 @@ class BlockingLeading(_Block[Leading]):
             try:
                 result = work()
                 if iscoroutine(result):
-                    _log.warn("BlockingClient returns a coroutine without running it; use Client")
+                    result.close()
+                    raise TypeError("BlockingClient cannot run a coroutine; use Client")
                 if self.is_leader:
                     return result
             except NotElectedError:

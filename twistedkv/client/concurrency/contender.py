@@ -7,12 +7,15 @@ the same queue. Source: etcd ``client/v3/concurrency/{key,mutex,election}.go``.
 from collections.abc import AsyncGenerator
 from contextlib import suppress
 from dataclasses import replace
+from secrets import randbits
 from typing import Any, Final
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
+from twistedkv.client.concurrency.lease import Lease
+from twistedkv.client.kv.txn import GrantedLease, granted_id
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import LASTING, is_temporary
@@ -44,8 +47,8 @@ class Contender:
 
     Args:
         name: the name of the lock or election.
-        lease_id: the lock or leadership is lost when this lease expires, so keep it alive. A lease can only have one
-            key in each queue. 0: only observe an election.
+        lease: the lock or leadership is lost when this lease ends. None: a new lease, for as long as the key exists.
+        ttl_s: the TTL of such a new lease.
 
     Attributes:
         key: our key in the queue. It exists while we have the lock or leadership, or wait for it.
@@ -54,11 +57,12 @@ class Contender:
         header: the header of the last response that confirmed our key.
     """
 
-    def __init__(self, channel: Channel, name: bytes, lease_id: int = 0) -> None:
+    def __init__(self, channel: Channel, name: bytes, lease: GrantedLease | None = None, ttl_s: int = 10) -> None:
         self._channel = channel
-        self._lease_id = lease_id
+        self._lease, self._lease_id = lease, granted_id(lease)
+        self._own_lease = Lease(channel, ttl_s) if lease is None else None
         self._prefix = name + b"/"
-        self.key = self._prefix + b"%x" % lease_id
+        self.key = self._prefix + b"%x" % self._lease_id
         self.revision = 0
         self.header = ResponseHeader()
 
@@ -66,25 +70,45 @@ class Contender:
         state = f"entered at revision {self.revision}" if self.revision else "not entered"
         return f"<{type(self).__name__} {self._prefix[:-1].decode(errors='replace')!r}: {state}>"
 
+    @property
+    def _has_lease(self) -> bool:
+        """Whether the lease is alive, as far as it can tell."""
+        return getattr(self._own_lease or self._lease, "is_alive", True)
+
     async def _acquire(self, value: bytes, lost: type[KVError], wait: bool = True) -> bool:
         """Enter the queue, and wait until our key is the oldest one. If this is cancelled or fails, leave the queue.
 
         Args:
-            lost: raised if our key was deleted in the meantime.
+            lost: raised if our key was deleted in the meantime, or is about to expire.
             wait: if false, return False instead of waiting.
         """
         try:
-            if await self._enter(value, only_if_empty=not wait) or (wait and await self._until_first()):
+            if self.revision and not (self._has_lease and await self._update(value)):  # The earlier place is lost.
+                await self._leave()
+            if not self.revision:
+                await self._choose_key()
+            is_first = await self._enter(value, only_if_empty=not wait) or (wait and await self._until_first())
+            if is_first and self._has_lease:
                 return True
-            if wait:
+            if is_first or wait:
                 raise lost
         except (KVError, CancelledError) as error:
-            if self.revision or not isinstance(error, PermissionDeniedError):  # Otherwise there is no key.
+            if self.revision or self._own_lease or not isinstance(error, PermissionDeniedError):  # Else nothing exists.
                 self._leave().addErrback(lambda _: None)  # A cancelled caller cannot wait for it.
             raise
-        if self.revision:  # An outage has kept an earlier attempt from deleting its key.
+        if self.revision or self._own_lease:  # An outage may have kept an earlier attempt from deleting its key.
             await self._leave()
         return False
+
+    async def _choose_key(self) -> None:
+        """Name our key after the lease, as etcd's clients do. Grants the lease if it is our own."""
+        if self._own_lease:
+            lease = self._own_lease = Lease(self._channel, self._own_lease.ttl_s)
+            await lease.grant()
+            self._lease_id = lease.id
+        self.key = self._prefix + b"%x" % self._lease_id
+        if self._lease_id not in self._channel.lease_ids:  # Two clients with one key would both be first.
+            self.key += b"-%x" % randbits(64)
 
     async def _enter(self, value: bytes, only_if_empty: bool) -> bool:
         """Create our key. If it exists, keep our place and change its value. Returns whether it is the oldest one."""
@@ -124,13 +148,15 @@ class Contender:
         return bool(ours.kvs) and ours.kvs[0].create_revision == self.revision
 
     def _leave(self) -> Deferred[None]:
-        """Delete our key, and return the outcome of the first attempt.
+        """Delete our key, or revoke our own lease, and return the outcome of the first attempt.
 
         During an outage, the attempts go on in the background, because the lease may outlast the outage. They end if
         this client uses the key again.
         """
         channel, key = self._channel, self.key
         revision, self.revision = self.revision, 0  # It is 0 if the caller was cancelled before it was known.
+        if self._own_lease:
+            return self._own_lease.revoke()
         delete = RequestOp(request_delete_range=DeleteRangeRequest(key=key))
         request = TxnRequest(compare=[created_at(key, revision)] if revision else [], success=[delete])
 

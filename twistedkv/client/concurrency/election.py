@@ -2,8 +2,9 @@
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
+from functools import cached_property
 
-from twisted.logger import Logger
+from twisted.internet.defer import DeferredLock
 
 from twistedkv.client.awaitable import Iteration, acquires, returns_deferred
 from twistedkv.client.concurrency.contender import Contender, puts
@@ -11,8 +12,6 @@ from twistedkv.errors import KVError
 from twistedkv.pb.keys import as_bytes, prefix_end
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
-
-_log = Logger()
 
 
 class NotElectedError(KVError):
@@ -30,10 +29,16 @@ class NobodyElectedError(KVError):
 class Election(Contender):
     """An election among clients, which is compatible with ``tkv elect`` and ``etcdctl elect``.
 
-    A candidate whose lease expires does not campaign again. Long-running programs should use :class:`Leading` instead.
+    Each object is one candidate, but a client's objects on the same lease are the same candidate. A candidate whose
+    lease expires does not campaign again. Long-running programs should use :class:`Leading` instead.
     """
 
     _elected_revision = 0  # The revision of the last campaign that has succeeded.
+
+    @cached_property
+    def _campaigns(self) -> DeferredLock:
+        """Orders the calls of :meth:`campaign`, which share one key."""
+        return DeferredLock()
 
     @acquires(lambda election: election.resign())
     async def campaign(self, value: str | bytes) -> bool:
@@ -45,10 +50,9 @@ class Election(Contender):
         Raises:
             NotElectedError: the lease has expired.
         """
-        if not self._lease_id:  # They share one key.
-            _log.warn("all candidates without a lease lead at once; use election(name, lease) or leading(name)")
-        await self._acquire(as_bytes(value), NotElectedError)
-        self._elected_revision = self.revision
+        async with self._campaigns:
+            await self._acquire(as_bytes(value), NotElectedError)
+            self._elected_revision = self.revision
         return True
 
     @returns_deferred
@@ -56,12 +60,10 @@ class Election(Contender):
         """Change the leader's value without another election.
 
         Raises:
-            NotElectedError: this client is neither the leader nor waiting to become it.
+            NotElectedError: this client is not the leader.
         """
-        if not self.revision or not await self._update(as_bytes(value)):
+        if not (self.revision and self.revision == self._elected_revision and await self._update(as_bytes(value))):
             raise NotElectedError
-        if self.revision not in (0, self._elected_revision):
-            _log.warn("proclaim() has changed the value of {key!r}, which is not the leader yet", key=self.key)
 
     @returns_deferred
     async def resign(self) -> None:

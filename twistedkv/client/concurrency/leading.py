@@ -139,7 +139,7 @@ class Leading(LeasedTask):
         lease = await self._renew_lease()
         if not self._was_beyond_quota:
             self._succeeded()
-        election = Election(self._channel, self._name, lease.id)
+        election = Election(self._channel, self._name, lease)
         if await first_of(lease.when_lost(), election.campaign(self._value)) == 0:
             return
         self._election = election

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from math import inf
 from typing import Final, cast
-from weakref import WeakKeyDictionary, WeakSet, ref
+from weakref import WeakKeyDictionary, WeakSet
 
 from twisted.internet import defer
 from twisted.logger import Logger
@@ -15,7 +15,6 @@ from twisted.python.failure import Failure
 from twistedkv.client.awaitable import AwaitableDeferred, coroutine_function, returns_deferred
 from twistedkv.client.concurrency.callers import SEQUENCE, LockCaller
 from twistedkv.client.concurrency.contender import Contender
-from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.kv.txn import GrantedLease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import keeping_error_of_block
@@ -37,33 +36,18 @@ class LockLostError(KVError):
 
 
 @dataclass
-class _Acquisition:
-    """One acquisition of a lock. It refers to lock objects weakly, to see whether the program still has them."""
+class _Hold:
+    """The use of a lock's key, from a request for the lock until its release."""
 
     caller: LockCaller
-    lock: ref[Lock]  # The object that has acquired the lock first.
-    has_waited: bool  # Whether another thread or task came first.
+    lock: Lock  # The object that has created the key.
     revision: int = 0  # It is 0 unless the lock is held.
-    blocks: set[LockCaller] = field(default_factory=set)
+    entries: list[LockCaller] = field(default_factory=list)  # The calls that have entered, and not yet released.
+    blocks: set[LockCaller] = field(default_factory=set)  # The holder's open `with` blocks.
+    objects: WeakSet[Lock] = field(default_factory=WeakSet)  # The objects through which it was entered.
+    losers: WeakSet[object] = field(default_factory=WeakSet)  # The contexts that failed through any object meanwhile.
     is_contested: bool = False  # Whether a task that a block has started has failed to acquire the lock.
-    objects: WeakSet[Lock] = field(default_factory=WeakSet)  # All objects that share this acquisition.
-    has_warned: bool = False  # Whether a possible second holder was logged. A loop would otherwise fill the log.
     release_local: Callable[[], None] = field(init=False)
-
-    def encloses(self, caller: LockCaller) -> bool:
-        """Whether the call comes from an open ``with`` block of the holder."""
-        return any(caller.is_within(block) for lock in self.objects for block in lock._blocks)
-
-    def admits(self, lock: Lock, caller: LockCaller) -> bool:
-        """Whether the holder's thread or task may share this acquisition through ``lock``."""
-        return lock in self.objects or not self.objects or self.encloses(caller)
-
-    def belongs_to(self, block: LockCaller, lock: Lock) -> bool:
-        if block in self.blocks:
-            return self.caller.is_block or self.lock() is lock
-        # The block has released the lock early. It may have acquired it again, also through wait_for or to_thread.
-        is_helper = not self.has_waited and (self.caller.task is None or self.caller.has_ended)
-        return self.caller.is_within(block) and (self.caller.context is block.context or is_helper)
 
 
 class Lock(Contender):
@@ -72,12 +56,10 @@ class Lock(Contender):
     Clients get the lock in the order in which they requested it. Threads and tasks that share the object or its lease
     exclude each other, too. It is compatible with ``tkv lock``, ``etcdctl lock`` and the locks of etcd's clients.
 
-    The lock is not reentrant, unless you have passed a lease. Then a blocking :meth:`acquire` by its holder succeeds.
-    Another object waits for the holder, except inside the holder's ``with`` block, or if the holder's object no longer
-    exists. The lock is held until the first :meth:`release`, or the end of the outermost block.
+    A second :meth:`acquire` waits, as with ``threading.Lock``. But if you have passed a lease, the code in the holder's
+    own ``with`` block can enter the lock again.
 
     Args:
-        lease: the one with ``lease_id``, if it can tell whether it is alive.
         timeout_s: how long :meth:`acquire` waits; None: for ever.
     """
 
@@ -85,16 +67,15 @@ class Lock(Contender):
         self,
         channel: Channel,
         name: bytes,
-        lease_id: int = 0,
         lease: GrantedLease | None = None,
+        ttl_s: int = 10,
         timeout_s: float | None = None,
     ) -> None:
-        super().__init__(channel, name, lease_id)
-        self._lease = lease
+        super().__init__(channel, name, lease, ttl_s)
         self._timeout_s = timeout_s
-        # Locks of one name on one lease have the same key, so the server cannot order them. A local lock does.
-        self._local_group: object = lease_id
-        self._last: _Acquisition | None = None
+        # Callers that share this object or its lease have one key, so the server cannot order them. A local lock does.
+        self._local_group = self._lease_id or object()
+        self._last: _Hold | None = None
         self._blocks: list[LockCaller] = []  # The open `with` blocks, oldest first.
         self._failures = WeakKeyDictionary[object, int]()  # When each context's last `acquire` has failed, if it has.
         self._was_used = False
@@ -105,13 +86,13 @@ class Lock(Contender):
     @property
     def is_held(self) -> bool:
         """Whether this client has acquired the lock, and its lease is alive. To guard writes, use :attr:`held`."""
-        return self._acquisition is not None and getattr(self._lease, "is_alive", True)
+        return self._hold is not None and self._has_lease
 
     @property
     def held(self) -> Compare:
         """A condition for :meth:`Client.txn` that fails once the lock is lost, even if this client has not noticed."""
         # A comparison with revision 0 would be true for a key that does not exist.
-        return created_at(self.key, self.revision if self._acquisition else -1)
+        return created_at(self.key, self.revision if self._hold else -1)
 
     @coroutine_function
     def acquire(self, timeout_s: float | timedelta | None = None, *, blocking: bool = True) -> AwaitableDeferred[bool]:
@@ -132,7 +113,8 @@ class Lock(Contender):
         """Release the lock, which another thread or task may have acquired. This does nothing if it is not held.
 
         Raises:
-            RuntimeError: the caller's own :meth:`acquire` has failed, and another thread or task is the holder.
+            RuntimeError: the caller's last :meth:`acquire` has failed since the holder's began, or the holder is the
+                ``with`` block of another thread or task.
         """
         return self._release_for(LockCaller())
 
@@ -142,29 +124,21 @@ class Lock(Contender):
 
     @returns_deferred
     async def __aexit__(self, *exception: object) -> None:
-        # A generator's block can end in another context. It counts as the oldest, so that no lock ends too early.
-        blocks = list(filter(LockCaller().is_within, self._blocks))[-1:] or self._blocks[:1]
-        held = self._acquisition
-        is_own = held and all(held.belongs_to(block, self) for block in blocks)
-        self._close(*blocks)
-        if held and (held.blocks or not is_own):
-            return
         with keeping_error_of_block(exception):
-            await self._release(held)
+            if not self._blocks:  # ExitStack.push ends a block that has not begun.
+                await self._release(self._hold)
+                return
+            # A generator's block can end in another context. It counts as the oldest, so that no lock ends too early.
+            await self._undo(next(filter(LockCaller().is_within, reversed(self._blocks)), self._blocks[0]))
 
     @property
-    def _acquisition(self) -> _Acquisition | None:
+    def _hold(self) -> _Hold | None:
         return self._last if self._last and self._last.revision else None
 
     @property
-    def _local_owner(self) -> _Acquisition | None:
-        """The acquisition that uses our key, through any object. It may be waiting, or deleting the key."""
-        return cast("_Acquisition | None", self._channel.local_locks.owner(self._local_group, self._prefix))
-
-    def _close(self, *blocks: LockCaller) -> None:
-        self._blocks = [block for block in self._blocks if block not in blocks]
-        if self._last:
-            self._last.blocks.difference_update(blocks)
+    def _local_owner(self) -> _Hold | None:
+        """The hold that uses our key, through any object. It may be waiting, or deleting the key."""
+        return cast("_Hold | None", self._channel.local_locks.owner(self._local_group, self._prefix))
 
     def _acquire_for(
         self, caller: LockCaller, timeout_s: float | timedelta | None = None, blocking: bool = True
@@ -182,14 +156,13 @@ class Lock(Contender):
                 self._failures.pop(caller.context, None)
                 return result
             self._failures[caller.context] = next(SEQUENCE)
-            if (held := self._acquisition) and held.caller.context is not caller.context:
-                held.is_contested |= any(map(caller.is_within, held.blocks))
+            if (hold := self._local_owner) and hold.caller.context is not caller.context:
+                hold.losers.add(caller.context)
+                hold.is_contested |= any(map(caller.is_within, hold.blocks))
             return result
 
         def take_back(_: object) -> None:
-            self._close(caller)
-            if (held := self._acquisition) and held.caller is caller:
-                self._release(held).addErrback(lambda _: None)
+            self._undo(caller).addErrback(lambda _: None)
             record(False)
 
         reply = self._take_within(caller, inf if limit_s is None else limit_s, blocking)
@@ -211,131 +184,95 @@ class Lock(Contender):
         return False
 
     async def _take(self, caller: LockCaller, wait: bool) -> bool:
-        held = self._acquisition or self._local_owner
-        is_holder = held and held.revision and held.caller.context is caller.context
-        # `admits` comes after the request, because until then the stack of the previous call may keep its object alive.
-        if held and is_holder and await self._can_reenter(held) and held.admits(self, caller):
-            if not wait:  # A try takes only a free lock, because the holder may have handed it to a worker.
+        hold = self._hold or self._local_owner
+        is_holder = hold and hold.revision and hold.caller.context is caller.context
+        if hold and is_holder and await self._confirm(hold) and hold.blocks and self._lease is not None:
+            if not wait:  # A try takes only a free lock.
                 return False
-            if (caller.is_pooled or not held.objects) and not (held.blocks or held.has_warned):
-                held.has_warned = True
-                self._warn("is acquired again by its thread, so two jobs or callbacks may now hold it")
-        elif not await self._take_anew(held := _Acquisition(caller, ref(self), bool(self._local_owner)), wait):
+        elif not await self._take_anew(hold := _Hold(caller, self), wait):
             return False
-        held.objects.add(self)
-        self._last, self.revision = held, held.revision
         if caller.is_block:
             self._blocks.append(caller)
-            held.blocks.add(caller)
+        # A block that has released or lost the lock is responsible for it again.
+        hold.blocks.update(block for block in self._blocks if block.context is caller.context)
+        hold.entries.append(caller)
+        hold.objects.add(self)
+        self._last, self.key, self.revision = hold, hold.lock.key, hold.revision
         return True
 
-    async def _take_anew(self, new: _Acquisition, wait: bool) -> bool:
+    async def _take_anew(self, hold: _Hold, wait: bool) -> bool:
         """Acquire the local lock, and then the one in the cluster."""
-        if new.has_waited and not wait:
+        if self._local_owner and not wait:
             return False
-        # On a given lease, the holder may be waiting for this caller, as in a nested wait_for.
-        text = "is still waiting for another thread or task with the same lease, or for another lock object"
-        is_shared = new.has_waited and self._local_group == self._lease_id
-        timer = self._channel.reactor.callLater(_LONG_WAIT_S, self._warn, text) if is_shared else None
+        timer = None
+        if self._local_owner and self._lease is not None:  # The holder may be waiting for this caller.
+            text = "the lock {name!r} is still waiting for an earlier acquire() with the same lease to be released"
+            name = self._prefix[:-1].decode(errors="replace")
+            timer = self._channel.reactor.callLater(_LONG_WAIT_S, _log.warn, text, name=name)
         try:
             locks = self._channel.local_locks
-            new.release_local = await locks.acquire(self._local_group, self._prefix, new, new.caller.sequence)
+            hold.release_local = await locks.acquire(self._local_group, self._prefix, hold, hold.caller.sequence)
         except LeaseNotFoundError:
             raise LockLostError from None
         finally:
             if timer and timer.active():
                 timer.cancel()
         try:
-            new.revision = self.revision if await self._take_key(wait) else 0
+            hold.revision = self.revision if await self._acquire(b"", LockLostError, wait) else 0
         except Exception:
-            new.release_local()
+            hold.release_local()
             raise
-        if not new.revision:
-            new.release_local()
-        return bool(new.revision)
+        if not hold.revision:
+            hold.release_local()
+        return bool(hold.revision)
 
-    async def _can_reenter(self, held: _Acquisition) -> bool:
-        """Return whether the holder may acquire the lock again. A lost lock is released, to be acquired anew."""
-        found = await self._channel.unary(RANGE, RangeRequest(key=self.key))
-        self.header = found.header
-        if held.revision and not any(pair.create_revision == held.revision for pair in found.kvs):
-            await self._release(held)
-        return bool(held.revision)
+    async def _confirm(self, hold: _Hold) -> bool:
+        """Return whether the lock is still held. A lost one is released, so that its holder can acquire it anew."""
+        if self._has_lease:
+            found = await self._channel.unary(RANGE, RangeRequest(key=hold.lock.key))
+            self.header = found.header
+            if any(pair.create_revision == hold.revision for pair in found.kvs):
+                return True
+        if hold.revision:
+            await self._release(hold)
+        return False
 
     @returns_deferred
     async def _release_for(self, caller: LockCaller) -> None:
-        """Release the lock, also if another thread or task has acquired it, with these exceptions.
-
-        A caller has *lost* if its last ``acquire`` failed after the holder's began. It is refused if the holder is in a
-        ``with`` block, if it is handling a ``TimeoutError``, or if the holder still runs and neither is in a pool.
-        Otherwise the lock may have been handed over, so it is released with a warning. A block is also protected if a
-        task that it has started has lost. A running holder's block is not ended by a caller from outside of it.
-        """
-        held = self._acquisition if self._was_used else self._local_owner
-        failure = self._failures.pop(caller.context, None)
-        if held and held.caller.context is not caller.context:
-            holder = held.caller
-            may_be_handover = holder.has_ended or holder.is_pooled or caller.is_pooled
-            has_lost = failure is not None and holder.sequence < failure
-            if held.is_contested or (has_lost and (held.blocks or caller.handles_timeout or not may_be_handover)):
-                raise RuntimeError("cannot release the lock after a failed acquire(): another thread or task holds it")
-            if held.blocks and not holder.has_ended and not any(map(caller.is_within, held.blocks)):
-                self._warn("stays held until the `with` block of another thread or task ends")
+        """Undo the latest entry, unless the caller evidently has no right to the lock."""
+        hold = self._hold if self._was_used else self._local_owner
+        if hold and hold.revision:
+            is_holder = hold.caller.context is caller.context
+            failed = self._failures.get(caller.context, -1) > hold.caller.sequence
+            has_lost = failed if self._was_used else caller.context in hold.losers
+            # A holder whose second acquire() has failed must be able to release the first, unless a block will.
+            if has_lost and (hold.blocks or not is_holder):
+                raise RuntimeError("cannot release the lock after a failed acquire(); release it only after a success")
+            if hold.blocks and not is_holder and (hold.is_contested or not any(map(caller.is_within, hold.blocks))):
+                raise RuntimeError("cannot release the lock: the `with` block of another thread or task holds it")
+            if len(hold.entries) > 1:
+                hold.entries.pop()
                 return
-            if has_lost or (failure is not None and not holder.has_ended):
-                self._warn("is released by a thread or task whose last acquire() has failed")
-        await self._release(held)
+        await self._release(hold)
 
     @returns_deferred
-    async def _release(self, held: _Acquisition | None) -> None:
-        if held and held.revision:
-            (held.lock() or self).revision = 0
-            self.revision, held.revision = held.revision, 0
+    async def _undo(self, entry: LockCaller) -> None:
+        """End a block, or take back a call. The lock is released with the holder's last block, or its last entry."""
+        self._blocks = [block for block in self._blocks if block is not entry]
+        if (hold := self._hold) and (entry in hold.entries or entry in hold.blocks):
+            hold.entries = [other for other in hold.entries if other is not entry]
+            hold.blocks.discard(entry)
+            if not (hold.blocks and hold.entries):
+                await self._release(hold)
+
+    async def _release(self, hold: _Hold | None) -> None:
+        if hold and hold.revision:
+            hold.revision = 0
+            for other in hold.objects - {hold.lock}:
+                other.revision = 0
             try:
-                await self._delete_key()
+                await hold.lock._leave()
             finally:
-                held.release_local()
+                hold.release_local()
         elif not self._local_owner:  # An earlier release may have failed.
-            await self._delete_key()
-
-    def _warn(self, text: str) -> None:
-        _log.warn("the lock {name!r} {text}", name=self._prefix[:-1].decode(errors="replace"), text=text)
-
-    async def _take_key(self, wait: bool) -> bool:
-        return await self._acquire(b"", LockLostError, wait)
-
-    async def _delete_key(self) -> None:
-        await self._leave()
-
-
-class LeasedLock(Lock):
-    """A lock that has a new lease each time it is acquired."""
-
-    _lease: Lease
-
-    def __init__(self, channel: Channel, name: bytes, ttl_s: int, timeout_s: float | None) -> None:
-        super().__init__(channel, name, 0, Lease(channel, ttl_s), timeout_s)
-        self._local_group = object()  # Only the callers that share this object would share a lease.
-
-    async def _can_reenter(self, held: _Acquisition) -> bool:
-        if not self.is_held:
-            await self._release(held)
-        return False
-
-    async def _take_key(self, wait: bool) -> bool:
-        lease = self._lease = Lease(self._channel, self._lease.ttl_s)
-        try:
-            await lease.grant()
-            self._lease_id, self.key = lease.id, self._prefix + b"%x" % lease.id
-            if await super()._take_key(wait):
-                return True
-        except Exception:
-            # A cancelled caller cannot wait for the revocation. If it fails, the lease expires.
-            lease.revoke().addErrback(lambda _: None)
-            raise
-        await lease.revoke()
-        return False
-
-    async def _delete_key(self) -> None:
-        self.revision = 0
-        await self._lease.revoke()
+            await self._leave()

@@ -1,6 +1,5 @@
 """Conditions and operations for :meth:`Client.txn <twistedkv.client.client.Client.txn>`."""
 
-import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from math import inf
 from typing import Final, Protocol
@@ -43,11 +42,10 @@ def granted_id(lease: GrantedLease | None) -> int:
     return lease.id
 
 
-def _warn_of_truth_test(_: object) -> bool:
-    """Report ``if lock.held`` and ``first and second``. It is no error, because a program may only test for None."""
-    advice = "pass it to txn(when=[first, second]), or use get(), is_held or is_leader"
-    warnings.warn(f"a condition is always true in Python; {advice}", RuntimeWarning, stacklevel=2)
-    return True
+def _refuse_truth_test(_: object) -> bool:
+    """Refuse ``if lock.held``, which would always be true, and ``first and second``, which would drop a condition."""
+    advice = "pass it to txn(when=[first, second]), or use get(), is_held, is_leader or `is None`"
+    raise TypeError(f"a condition has no truth value in Python; {advice}")
 
 
 class Field:
@@ -71,7 +69,7 @@ class Field:
     def __gt__(self, other: str | bytes | int) -> Compare:
         return self._compare(Compare.GREATER, other)
 
-    __bool__ = _warn_of_truth_test
+    __bool__ = _refuse_truth_test
 
     def _compare(self, result: Compare.CompareResult, other: object) -> Compare:
         operand = other if isinstance(other, int) else as_bytes(other)  # type: ignore[arg-type]
@@ -174,4 +172,4 @@ def split_into_txns[T](
 
 
 # A message cannot have a subclass. The class is from our own descriptor pool, so other libraries are not affected.
-Compare.__bool__ = _warn_of_truth_test  # type: ignore[attr-defined]
+Compare.__bool__ = _refuse_truth_test  # type: ignore[attr-defined]

@@ -127,7 +127,7 @@ async def _read_queue(session: ConsoleSession, name: bytes) -> dict[str, object]
             "bytes": len(pair.value),
             "lease": str(pair.lease) if pair.lease else "",
             "revision": str(pair.create_revision),
-            "isRegular": pair.lease != 0 and pair.key == name + b"/%x" % pair.lease,
+            "isRegular": pair.lease != 0 and pair.key.startswith(name + b"/%x" % pair.lease),
         }
         for pair in pairs
     ]

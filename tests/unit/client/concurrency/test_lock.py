@@ -8,6 +8,7 @@ from datetime import timedelta
 from math import inf
 from multiprocessing.pool import ThreadPool
 from threading import Thread
+from types import SimpleNamespace
 
 from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client import Client, LockLostError
@@ -37,10 +38,6 @@ class LockCase(MemoryClusterCase):
 
     def holds(self, lock):
         return bool(self.run_now(self.kv.txn([lock.held])))
-
-    def warned(self, call, *arguments):
-        with self.one_warning():
-            return self.begin(call(*arguments))
 
     def in_task(self, call):
         """Make a call in an asyncio task, which then ends."""
@@ -90,9 +87,28 @@ class AcquireTests(LockCase):
         self.assertIs(self.successResultOf(waiting), True)
 
     def test_forgotten_await(self):
-        bool(trying := self.kv.lock("job").acquire(False))
-        self.assertEqual(len(self.flushWarnings([self.test_forgotten_await])), 1)
+        self.assertRaises(TypeError, bool, trying := self.kv.lock("job").acquire(False))
         self.run_now(trying)
+
+    def test_second_acquire_waits(self):
+        for lock in self.both_kinds():
+            for begin, end in (lock.acquire, lock.release), (lock.__aenter__, lock.__aexit__):
+                revision, waiting = self.acquired(lock).revision, self.begin(begin())
+                self.assertNoResult(waiting)
+                self.run_now(lock.release())
+                self.successResultOf(waiting)
+                self.assertGreater(lock.revision, revision)
+                self.run_now(end())
+                self.assertEqual(self.keys(), [])
+
+    def test_lease_that_may_have_expired_during_the_wait(self):
+        """The key still exists, but the next client may get the lock at any moment."""
+        lease = SimpleNamespace(id=self.lease.id, is_alive=True)
+        holder, waiting = self.acquired(self.kv.lock("job")), self.begin(self.kv.lock("job", lease).acquire())
+        lease.is_alive = False
+        self.run_now(holder.release())
+        self.failureResultOf(waiting, LockLostError)
+        self.assertEqual(self.keys(), [])
 
     def test_try_with_a_timeout(self):
         self.assertRaises(ValueError, self.kv.lock("job").acquire, 5, blocking=False)
@@ -147,25 +163,26 @@ class SharedObjectTests(LockCase):
         lock = self.kv.lock("job")
         self.in_task(lock.acquire)
         self.assertFalse(self.run_now(lock.acquire(False)))
-        self.successResultOf(self.warned(lock.release))
+        self.failureResultOf(lock.release(), RuntimeError)
+        self.run_now(Context().run(lock.release))
         self.assertEqual(self.keys(), [])
 
-    def test_jobs_of_a_pool(self):
-        """The holder's release can run in the thread in which another job has failed."""
+    def test_failed_job_of_a_pool_cannot_release(self):
         executor, pool = self.enterContext(ThreadPoolExecutor(1)), self.enterContext(ThreadPool(1))
-        lock = self.kv.lock("job")
-
-        def release_in_finally():
-            try:
-                self.failureResultOf(lock.acquire(0)).raiseException()
-            except TimeoutError:
-                return lock.release()
-
+        lock = self.acquired(self.kv.lock("job"))
         for job in pool.apply, lambda call: executor.submit(call).result():
-            self.acquired(lock)
-            self.failureResultOf(job(release_in_finally), RuntimeError)
             self.assertFalse(self.run_now(job(lambda: lock.acquire(False))))
-            self.successResultOf(self.warned(job, lock.release))
+            for _ in range(2):
+                self.failureResultOf(job(lock.release), RuntimeError)
+            self.assertTrue(self.holds(lock))
+
+    def test_block_cannot_release_after_its_failed_try(self):
+        """This is what a function with ``release`` in ``finally`` does, if the block calls it."""
+        for lock in self.both_kinds():
+            self.run_now(lock.__aenter__())
+            self.assertFalse(self.run_now(lock.acquire(False)))
+            self.failureResultOf(lock.release(), RuntimeError)
+            self.run_now(lock.__aexit__())
             self.assertEqual(self.keys(), [])
 
     def test_loser_releases_in_another_context_during_a_block(self):
@@ -209,19 +226,46 @@ class BlockTests(LockCase):
             earlier = copy_context()
             self.run_now(lock.__aenter__())
             self.run_now(Context().run(lock.acquire, False))
-            self.successResultOf(self.warned(earlier.run, lock.release))
+            self.failureResultOf(earlier.run(lock.release), RuntimeError)
             self.assertTrue(self.holds(lock))
             self.in_task(lock.release)
             self.assertEqual(self.keys(), [])
 
     def test_block_releases_what_it_has_acquired_again(self):
         for lock in self.both_kinds():
-            for run in self.in_task, lambda f: self.run_now(f()), lambda f: self.run_now(copy_context().run(f)):
-                self.run_now(lock.__aenter__())
-                self.run_now(lock.release())
-                run(lock.acquire)
-                self.run_now(lock.__aexit__())
-                self.assertEqual(self.keys(), [])
+            for call in lock.__aenter__, lock.release, lock.acquire, lock.__aexit__:
+                self.run_now(call())
+            self.assertEqual(self.keys(), [])
+
+    def test_block_leaves_the_lock_to_a_task_that_it_has_started(self):
+        for lock in self.both_kinds():
+            self.run_now(lock.__aenter__())
+            self.run_now(lock.release())
+            self.run_now(copy_context().run(lock.acquire))
+            self.run_now(lock.__aexit__())
+            self.assertTrue(self.holds(lock))
+            self.run_now(lock.release())
+
+    def test_inner_entry_does_not_release(self):
+        outer = self.run_now(self.kv.lock("job", self.lease).__aenter__())
+        for lock in outer, self.kv.lock("job", self.lease):
+            for enter, leave in (lock.acquire, lock.release), (lock.__aenter__, lock.__aexit__):
+                self.run_now(enter())
+                self.assertEqual((self.holds(lock), lock.revision), (True, outer.revision))
+                self.run_now(leave())
+                self.assertTrue(self.holds(outer))
+        self.run_now(lock.acquire())
+        self.run_now(outer.__aexit__())
+        self.assertEqual((self.keys(), lock.is_held, lock.revision), ([], False, 0))
+
+    def test_task_of_the_block_waits(self):
+        for lock in self.both_kinds():
+            self.run_now(lock.__aenter__())
+            waiting = self.begin(copy_context().run(lock.acquire))
+            self.assertNoResult(waiting)
+            self.run_now(lock.__aexit__())
+            self.successResultOf(waiting)
+            self.run_now(lock.release())
 
     def test_blocks_end_in_other_contexts(self):
         """Frameworks run the two halves of a generator as different jobs."""
@@ -234,7 +278,7 @@ class BlockTests(LockCase):
                 self.assertEqual(self.holds(lock), is_held)
 
     def test_block_that_a_finished_task_has_entered(self):
-        self.run_now(self.in_task(self.kv.lock("job").__aenter__).release())
+        self.run_now(self.in_task(self.kv.lock("job").__aenter__).__aexit__())
         self.assertEqual(self.keys(), [])
 
     def test_exit_without_entry(self):
@@ -259,7 +303,6 @@ class SharedLeaseTests(LockCase):
 
     def test_one_after_the_other(self):
         revision, waiting = self.holder.revision, self.begin(Context().run(self.other.acquire))
-        self.acquired(self.holder)
         self.assertNoResult(waiting)
         self.run_now(self.holder.release())
         self.run_now(self.holder.release())
@@ -286,23 +329,9 @@ class SharedLeaseTests(LockCase):
         for lock in self.other, self.holder:
             self.failureResultOf(self.begin(lock.acquire()), LeaseNotFoundError)
 
-    def test_inner_block_does_not_release(self):
-        for call in self.holder.__aenter__, self.holder.__aenter__, self.holder.__aexit__:
-            self.run_now(call())
-        self.assertTrue(self.holds(self.holder))
-        self.run_now(self.holder.__aexit__())
-        self.assertEqual(self.keys(), [])
-
     def test_holder_creates_a_deleted_key_again(self):
         self.run_now(self.kv.delete(self.holder.key))
         self.assertTrue(self.holds(self.acquired(self.holder)))
-
-    def test_holder_acquires_through_a_new_object(self):
-        self.run_now(self.holder.__aenter__())
-        self.assertTrue(self.holds(self.acquired(self.other)))
-        self.assertEqual(self.other.revision, self.holder.revision)
-        self.run_now(self.other.release())
-        self.assertEqual((self.keys(), self.holder.is_held, self.holder.revision), ([], False, 0))
 
     def test_new_object_creates_a_deleted_key_again(self):
         self.run_now(self.kv.delete(self.holder.key))
@@ -311,11 +340,6 @@ class SharedLeaseTests(LockCase):
     def test_new_object_releases(self):
         self.run_now(self.other.release())
         self.assertEqual((self.keys(), self.holder.is_held), ([], False))
-
-    def test_block_of_a_new_object_leaves_the_lock_held(self):
-        held, self.holder = self.holder.held, None
-        self.run_now(self.successResultOf(self.warned(self.other.__aenter__)).__aexit__())
-        self.assertTrue(self.run_now(self.kv.txn([held])))
 
     def test_long_wait_on_the_own_lease_is_logged(self):
         self.run_now(self.holder.release())
@@ -327,21 +351,24 @@ class SharedLeaseTests(LockCase):
         self.run_now(self.holder.release())
         self.successResultOf(waiting)
 
-    def test_second_job_of_a_thread_is_logged(self):
+    def test_loser_cannot_release_through_a_new_object(self):
+        task = Context()
+        self.assertFalse(self.run_now(task.run(self.other.acquire, False)))
+        self.failureResultOf(task.run(self.kv.lock("job", self.lease).release), RuntimeError)
+
+    def test_another_client_with_the_lease_waits(self):
+        lock = Client.over(self.channel()).lock("job", self.lease)
+        waiting = self.begin(lock.acquire())
+        self.assertNoResult(waiting)
         self.run_now(self.holder.release())
-        pool = self.enterContext(ThreadPool(1))
-        self.run_now(pool.apply(self.holder.acquire))
-        self.assertTrue(self.successResultOf(self.warned(pool.apply, self.holder.acquire)))
+        self.assertTrue(self.successResultOf(waiting) and self.holds(lock))
+        self.assertFalse(self.run_now(self.holder.acquire(False)))
+        self.run_now(lock.release())
+        self.assertEqual(self.keys(), [])
 
 
 class NewObjectTests(LockCase):
-    """One caller makes an object for each job. The garbage collector is off, because programs cannot rely on it."""
-
-    def setUp(self):
-        super().setUp()
-        if gc.isenabled():
-            gc.disable()
-            self.addCleanup(gc.enable)
+    """One caller makes an object for each job."""
 
     def new(self):
         return self.kv.lock("job", self.lease)
@@ -389,24 +416,10 @@ class NewObjectTests(LockCase):
         self.run_now(block.release())
         self.assertWaitsFor(self.acquired(self.new()), lambda lock: lock.acquire())
 
-    def test_loop_that_keeps_no_object_is_logged_once(self):
-        async def rounds():
-            return [await self.new().acquire() for _ in range(4)]
-
-        self.assertEqual(self.successResultOf(self.warned(rounds)), [True] * 4)
-
-    def test_only_one_object_replaces_the_holder(self):
+    def test_waits_although_the_object_is_gone(self):
         self.acquired(self.new())
-        first, second = self.new(), self.new()
-        first.acquire()
-        waiting = self.warned(second.acquire)
-        self.assertEqual((first.is_held, second.is_held), (True, False))
-        self.run_now(first.release())
-        self.successResultOf(waiting)
-
-    def test_other_task_waits_although_the_object_is_gone(self):
-        self.acquired(self.new())
-        waiting = self.begin(Context().run(self.new().acquire))
+        gc.collect()
+        waiting = self.begin(self.new().acquire())
         self.assertNoResult(waiting)
         self.run_now(self.new().release())
         self.successResultOf(waiting)
