@@ -1,6 +1,7 @@
 """The base class of tasks that keep a copy of the keys with a prefix."""
 
 from abc import abstractmethod
+from collections.abc import Awaitable
 from contextlib import suppress
 from itertools import groupby
 
@@ -35,8 +36,8 @@ class BaseMirror(PersistentTask):
         return self._watcher is not None and self._watcher.is_connected
 
     @abstractmethod
-    def _apply(self, events: list[Event]) -> None:
-        """Apply the events of one revision, and set ``revision``."""
+    def _apply(self, events: list[Event]) -> Awaitable[None] | None:
+        """Apply the events of one revision, and set ``revision``. Later events wait for the result, if there is one."""
 
     async def _follow(self) -> None:
         """Apply each change after ``revision``. Returns after a compaction, so that the keys are read again."""
@@ -51,4 +52,5 @@ class BaseMirror(PersistentTask):
                 if not self._begun or self._was_beyond_quota:
                     self._succeeded()
                 for _, events in groupby(response.events, lambda event: event.kv.mod_revision):
-                    self._apply(list(events))
+                    if (applying := self._apply(list(events))) is not None:
+                        await applying
