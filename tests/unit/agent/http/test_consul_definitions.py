@@ -84,6 +84,12 @@ class DefinitionTests(SynchronousTestCase):
             {"Tags": ["a" * MAX_DEFINITION_BYTES]},
             {"Meta": {"a.b": "c"}},
             {"Connect": {"Native": True}},
+            {"Connect": {"sidecar_service": {}}},
+            {"Namespace": "shop"},
+            {"Partition": "eu"},
+            {"Check": TTL | {"Namespace": "shop"}},
+            {"Check": TTL | {"SuccessBeforePassing": 2}},
+            {"Check": TTL | {"FailuresBeforeWarning": 1, "FailuresBeforeCritical": 2}},
             {"Checks": [TTL] * (MAX_CHECKS + 1)},
             {"Check": {"HTTP": "http://a"}},
             {"Check": {"HTTP": "http://a", "Interval": "1s", "Method": "POST"}},
@@ -92,6 +98,12 @@ class DefinitionTests(SynchronousTestCase):
             {"Check": TTL | {"Status": "fine"}},
         ):
             self.assertRaises(ValueError, parsed, **fields)
+
+    def test_values_without_an_effect_are_accepted(self):
+        check = TTL | {"SuccessBeforePassing": 1, "FailuresBeforeWarning": 0, "OutputMaxSize": 10}
+        for connect in (None, "", [], {}, {"Native": False, "SidecarService": None}):
+            definition = parsed(Connect=connect, Proxy={}, Namespace="default", Locality={"Zone": "a"}, Check=check)
+            self.assertEqual(definition, parsed(Check=TTL))
 
     def test_token_is_not_stored(self):
         self.assertNotIn(b"secret", parsed(Token="secret", Check=TTL | {"Token": "secret"}).encoded())

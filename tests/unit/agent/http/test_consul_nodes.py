@@ -74,9 +74,12 @@ class NodeNameTests(NodeCase):
         self.assertEqual(self.members('Name == "web-01"'), ["WEB-01"])
         self.assertEqual(self.members('Tags.dc == dc1 and Status == 1 and Addr != "10.0.0.2"'), ["n1"])
 
-    def test_invalid_filter_of_members_is_logged(self):
-        self.said.clear()
-        self.assertEqual((self.members("Colour == red"), len(self.said)), (["n1", "WEB-01"], 1))
+    def test_invalid_filter_of_members_is_refused(self):
+        self.assertEqual(self.get(f"agent/members?filter={quote('Colour == red')}").status, 400)
+
+    def test_node_does_not_leave_in_place_of_one_in_the_wan(self):
+        self.assertEqual(self.status_of("force-leave/web-01?wan=1"), 400)
+        self.assertEqual(self.members(""), ["n1", "WEB-01"])
 
 
 class SharedAddressTests(NodeCase):

@@ -106,26 +106,6 @@ class ServiceTests(RegistrationCase):
         self.assertEqual((self.ids(), list(self.keys(STORED))), (["a"], [f"{STORED}a"]))
 
 
-class IgnoredFieldTests(RegistrationCase):
-    def test_each_ignored_field_gets_one_warning(self):
-        service = {"Namespace": "shop", "Partition": "eu", "Locality": {"Zone": "a"}}
-        check = {"SuccessBeforePassing": 2, "FailuresBeforeWarning": 1, "Method": "HEAD"}
-        for name in "aab":
-            self.register(ID=name, Connect={"sidecar_service": {}}, Checks=[TTL | check], **service)
-            self.tell("check/register", TTL | {"Name": "c", "ServiceID": name, "OutputMaxSize": 10})
-            self.tell("force-leave/n1?wan=1")
-        for name in ("SidecarService", "OutputMaxSize", "wan", *service, *check):
-            self.assertEqual(sum(name in line for line in self.said), 1, name)
-
-    def test_values_without_an_effect_get_no_warning(self):
-        self.register()
-        self.said.clear()
-        check = TTL | {"SuccessBeforePassing": 1, "FailuresBeforeWarning": 0, "Method": "GET"}
-        for connect in (None, "", [], {}, {"Native": False, "SidecarService": None}):
-            self.register(Connect=connect, Proxy={}, Namespace="default", Locality={"Zone": ""}, Check=check)
-        self.assertEqual(self.said, [])
-
-
 class ConcurrencyTests(RegistrationCase):
     def random_change(self, random):
         service, check = random.choice("abcd"), random.choice("wxyz")

@@ -184,7 +184,7 @@ class ConsulAPI(Resource):
         if list_key is not None:
             return await self._list(request, list_key, query)
         if path == _MEMBERS:
-            return _encoded(await self._members(request, query), query)
+            return _encoded(await self._members(query), query)
         return _encoded(self._about(request, path, query), query)
 
     def _about(self, request: Request, path: Sequence[str], query: ConsulQuery) -> object:
@@ -195,15 +195,12 @@ class ConsulAPI(Resource):
             return [self._datacenter]
         return self._status(request, path, query)
 
-    async def _members(self, request: Request, query: ConsulQuery) -> object:
+    async def _members(self, query: ConsulQuery) -> object:
         self._check_loaded()
         nodes = () if query.text("wan") else sorted(self._lists.directory.nodes.items())
         members = [EncodedElement(orjson.dumps(member(node, self._datacenter))) for _, node in nodes if node.has_agent]
-        try:
-            if expression := parse_filter(query.text("filter"), Subject.MEMBER):
-                members = await self._slicer.run(expression.select(members))
-        except ConsulRequestError as error:  # Release 1.2 accepted any filter here.
-            self.report("ignored the filter of", request, error)
+        if expression := parse_filter(query.text("filter"), Subject.MEMBER):
+            members = await self._slicer.run(expression.select(members))
         return [orjson.Fragment(each.encoded) for each in members]
 
     async def _agent_route(self, request: Request, path: Sequence[str]) -> bytes:

@@ -6,7 +6,7 @@ Stored definitions go through the same parser as requests, so neither can make t
 import json
 import re
 from base64 import b64encode
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 from urllib.parse import unquote_to_bytes
@@ -55,16 +55,6 @@ _UNSUPPORTED_IN_SERVICES: Final = {
     **dict.fromkeys(("Kind", "Connect", "Proxy"), "there is no service mesh"),
     **dict.fromkeys(("SocketPath", "Ports"), "use Address and Port"),
 }
-# The fields that Consul acts on and the agent does not: why, and the values that would make no difference.
-_IGNORED: Final = {
-    "Namespace": ("there are no namespaces", ("default",)),
-    "Partition": ("there are no partitions", ("default",)),
-    "Locality": ("there is no service mesh", ()),
-    "Method": ("an HTTP check sends GET", ("get",)),
-    "SuccessBeforePassing": ("a check passes after one success", ("1",)),
-    "FailuresBeforeWarning": ("a check keeps its status until FailuresBeforeCritical is reached", ()),
-    "OutputMaxSize": ("the output of a check is limited to a kilobyte", ()),
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +79,10 @@ class CheckDefinition:
     def parse(cls, fields: JSONObject, check_id: str, default_name: str) -> CheckDefinition:
         """Read a definition. Raises ValueError."""
         _refuse(fields, _UNSUPPORTED_IN_CHECKS)
+        if fields.number("SuccessBeforePassing") > 1:
+            raise ValueError("a check passes after one success; leave out SuccessBeforePassing")
+        if 0 < fields.number("FailuresBeforeWarning") < fields.number("FailuresBeforeCritical"):
+            raise ValueError("a check passes until FailuresBeforeCritical is reached; leave out FailuresBeforeWarning")
         ttl_s = fields.duration_s("TTL")
         kinds = [kind for kind in _KINDS if (ttl_s if kind == "TTL" else fields.text(kind))]
         if len(kinds) != 1:
@@ -127,6 +121,9 @@ class ServiceDefinition:
     def parse(cls, fields: JSONObject, node: Node) -> ServiceDefinition:
         """Read the definition of a service on a node. Raises ValueError."""
         _refuse(fields, _UNSUPPORTED_IN_SERVICES)
+        # Even an empty object asks for a sidecar, with the default settings.
+        if isinstance(fields.raw("Connect"), dict) and fields.object("Connect").raw("SidecarService") is not None:
+            raise ValueError("there is no service mesh; leave out SidecarService")
         details = ServiceDetails.parse(fields)
         if not _NAME.fullmatch(details.name):
             raise ValueError("a service needs a Name of up to 255 letters, digits, _, - and dots")
@@ -181,16 +178,6 @@ class ServiceDefinition:
         return json.dumps(fields).encode()
 
 
-def ignored_fields(fields: JSONObject) -> Iterator[tuple[str, str]]:
-    """The name of each field of a valid service or check that has no effect, and the reason."""
-    # An empty object asks for a sidecar with the default settings.
-    if isinstance(fields.raw("Connect"), dict) and fields.object("Connect").raw("SidecarService") is not None:
-        yield "SidecarService", "there is no service mesh, so no sidecar is registered"
-    for name, (reason, harmless) in _IGNORED.items():
-        if fields.has(name) and str(fields.raw(name)).lower() not in harmless:
-            yield name, reason
-
-
 def status_of(result: CheckResult) -> str:
     """Consul's word for a result."""
     return PASSING if result.is_passing else WARNING if result.is_warning else CRITICAL
@@ -241,6 +228,8 @@ def _http_request(fields: JSONObject) -> tuple[str, dict[str, str]]:
 
 
 def _refuse(fields: JSONObject, unsupported: Mapping[str, str]) -> None:
+    if {fields.text("Namespace").lower(), fields.text("Partition").lower()} - {"", "default"}:
+        raise ValueError("twistedkv has no namespaces or partitions; leave out Namespace and Partition")
     for name, advice in unsupported.items():
         if fields.has(name):
             raise ValueError(f"twistedkv does not support {name}: {advice}")

@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 from hashlib import blake2b
 from http import HTTPStatus
 from typing import Final
@@ -20,11 +19,9 @@ from twistedkv.agent.http.consul.registration.definitions import (
     CheckDefinition,
     ServiceDefinition,
     checked_status,
-    ignored_fields,
 )
 from twistedkv.agent.http.consul.registration.details import SERVICE_MAINTENANCE
-from twistedkv.agent.http.consul.registration.registry import MAX_SERVICES, AgentRegistry, LocalService
-from twistedkv.agent.messages import say
+from twistedkv.agent.http.consul.registration.registry import AgentRegistry, LocalService
 from twistedkv.agent.nodes import NODE_MAINTENANCE
 from twistedkv.client.discovery.checks.outcomes import OutputSanitizer
 from twistedkv.client.discovery.statuses import MAX_REASON_LENGTH
@@ -63,7 +60,6 @@ class AgentRoutes:
         self._slicer = slicer
         self._registry = registry
         self._datacenter = datacenter
-        self._say_once = lru_cache(maxsize=8 * MAX_SERVICES)(say)  # Some clients register again every few seconds.
 
     async def answer(self, method: bytes, path: Sequence[str], query: ConsulQuery, body: bytes) -> AgentAnswer:
         """Carry out a request. Raises ConsulRequestError or KVError."""
@@ -129,10 +125,8 @@ class AgentRoutes:
         registry = self._registry
         match path:
             case ["service", "register"]:
-                fields = JSONObject.parse(body)
-                definition = ServiceDefinition.parse(fields, registry.node)
+                definition = ServiceDefinition.parse(JSONObject.parse(body), registry.node)
                 await registry.register(definition, replaces_checks=query.flag("replace-existing-checks"))
-                self._warn_of_ignored(definition, [fields, fields.object("Check"), *fields.objects("Checks")])
             case ["service", "deregister", *parts]:
                 await registry.deregister(_id(parts))
             case ["service", "maintenance", *parts]:
@@ -141,7 +135,7 @@ class AgentRoutes:
                 await registry.set_node_maintenance(_reason(query))
             case ["force-leave", node]:
                 if query.has("wan"):
-                    self._say_once("warning: ignoring the parameter wan of force-leave: there is only one datacenter")
+                    raise ValueError("there is only one datacenter; to remove one of its nodes, leave out wan")
                 await registry.remove_node(node.lower())
             case ["check", "register"]:
                 await self._register_check(JSONObject.parse(body))
@@ -163,13 +157,6 @@ class AgentRoutes:
         if not service_id:
             raise ValueError("twistedkv has no checks of nodes; give the check a ServiceID")
         await self._registry.register_check(service_id, check)
-        if service := self._registry.services.get(service_id):
-            self._warn_of_ignored(service.definition, [fields])
-
-    def _warn_of_ignored(self, service: ServiceDefinition, definitions: Sequence[JSONObject]) -> None:
-        for fields in definitions:
-            for name, reason in ignored_fields(fields):
-                self._say_once(f"warning: ignoring {name} of the service {service.details.name}: {reason}")
 
     async def _deregister_check(self, check_id: str) -> None:
         """Remove a check. As in Consul, removing the check that stands for a maintenance ends the maintenance."""
