@@ -14,14 +14,13 @@ import shlex
 import stat
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from twisted.internet.task import deferLater
 
 from twistedkv.agent.errors import CommandError, ExitStatus
-from twistedkv.agent.messages import say
 from twistedkv.agent.supervisor import Program
 from twistedkv.files.access import FilePermissions
 from twistedkv.files.private import OTHERS, creating, overwrite_file, sync_directory
@@ -64,7 +63,6 @@ class OutputFile:
     reload: Sequence[str]
     timeout_s: float
     mode: int | None = None
-    _has_warned: bool = field(default=False, init=False)
 
     async def write(self, content: bytes) -> bool:
         """Replace the file unless it has this content. Returns whether the program has got a new one.
@@ -103,12 +101,12 @@ class OutputFile:
             if "{}" in self.check:
                 await self._run("check", ["sh", "-c", self.check.replace("{}", shlex.quote(str(hidden.new)))])
             in_place = self._prefers_in_place(hidden.new)
+            if permissions is not None and self.mode is None and not in_place:
+                self._check_readers(FilePermissions.of(hidden.new), permissions)
             if permissions is not None and not hidden.old.exists():
                 self._keep_old(hidden.old, permissions, in_place)
             hidden.pending.touch(0o600)
             self._install(hidden.new, in_place, self.mode)
-            if permissions is not None and not in_place:
-                self._warn_of_lost_rules(permissions)
             if self.check and "{}" not in self.check:
                 await self._run("check", ["sh", "-c", self.check])
             may_stay = is_pending = True
@@ -181,14 +179,11 @@ class OutputFile:
         else:
             self._install(old, self._prefers_in_place(old), mode)
 
-    def _warn_of_lost_rules(self, permissions: FilePermissions) -> None:
-        now = FilePermissions.of(self.path)
-        if not self._has_warned and not now.matches(permissions):
-            self._has_warned = True
-            say(
-                f"{self.path} has lost its owner, group or attributes, and now has mode {now.mode:03o}; "
-                "to keep them, give this user the permission to write the file"
-            )
+    def _check_readers(self, new: FilePermissions, old: FilePermissions) -> None:
+        """Refuse a replacement that a reader of the old file may be unable to read."""
+        if not (new.matches(old) or new.mode & stat.S_IROTH):
+            hint = "give this user the permission to write the file, or choose the new file's mode with --mode"
+            raise CommandError(f"{self.path} would lose its owner, group or attributes", hint=hint)
 
     async def _run(self, what: str, arguments: Sequence[str]) -> None:
         program = Program(self.reactor, arguments, {})

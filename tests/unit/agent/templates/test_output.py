@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.security.acls import ACL, DEFAULT_ACL, acl, rules_of
 from tests.support.security.privacy import umask
-from twistedkv.agent.templates import output
 from twistedkv.agent.templates.output import OutputFile
+from twistedkv.cli.failures import CommandError
 from twistedkv.files.access import FilePermissions
 from twistedkv.files.private import replace_file
 
@@ -99,18 +99,24 @@ class OutputTests(_Case):
         self.write()
         self.assertEqual(rules_of(self.path), before)
 
-    def test_file_is_replaced_if_it_cannot_be_overwritten(self) -> None:
-        """A file whose ACL cannot be copied, and that cannot be overwritten either, is replaced.
-
-        The new file gives nobody more access, and the replacement is reported.
-        """
-        said: list[str] = []
+    def test_readers_are_not_shut_out(self) -> None:
+        """A file whose ACL cannot be copied, and that cannot be overwritten either, stays as it is."""
         os.setxattr(self.path, ACL, acl(user=4, group=0, mask=4))
-        self.patch(output, "say", said.append)
+        before = rules_of(self.path)
+        self.patch(os, "setxattr", _failing(errno.EINVAL))
+        self.patch(os, "access", lambda path, _: path != self.path)
+        file = OutputFile(path=self.path, reactor=MemoryReactorClock(), check="", reload=(), timeout_s=1)
+        self.failureResultOf(Deferred.fromCoroutine(file.write(b"new")), CommandError)
+        self.assertEqual((self.path.read_bytes(), rules_of(self.path)), (b"the old one", before))
+        self.write(mode=0o600)
+
+    def test_public_file_is_replaced_if_it_cannot_be_overwritten(self) -> None:
+        self.path.chmod(0o644)
+        os.setxattr(self.path, "user.origin", b"a")
         self.patch(os, "setxattr", _failing(errno.EINVAL))
         self.patch(os, "access", lambda path, _: path != self.path)
         self.write()
-        self.assertEqual((self.mode(), len(said)), (0o600, 1))
+        self.assertEqual(self.mode(), 0o644)
 
     def test_mount_point(self) -> None:
         """A file that nothing can be renamed to is overwritten."""
