@@ -59,12 +59,12 @@ class ConventionTests(MemoryClusterCase):
         self.assertIs(self.successResultOf(lost), True)
 
     def test_services_that_a_catalog_has_not_read(self) -> None:
-        """A catalog warns if it is read before its block, or follows another service."""
+        """A catalog refuses a read before its block, and one of a service that it does not follow."""
         catalog = self.kv.catalog("web")
-        self.warned(catalog.names)
-        self.warned(catalog.instances, "web")
+        self.assertRaises(RuntimeError, catalog.names)
+        self.assertRaises(RuntimeError, catalog.instances, "web")
         self.run_now(catalog.__aenter__())
-        self.warned(catalog.statuses, "db")
+        self.assertRaises(ValueError, catalog.statuses, "db")
         self.run_now(catalog.__aexit__())
 
     def test_leading_without_a_block(self) -> None:

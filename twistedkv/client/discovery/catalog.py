@@ -1,6 +1,5 @@
 """The catalog: an in-memory copy of the instances of services, which a watch keeps current."""
 
-import warnings
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -88,7 +87,8 @@ class Catalog(PersistentTask):
         is_loaded: whether the services have been read. Until then, the catalog is empty.
 
     Raises:
-        ValueError: the name is not a valid service name.
+        ValueError: the name is not a valid service name, or you ask for a service that the catalog does not follow.
+        RuntimeError: you read the catalog before its block.
     """
 
     def __init__(
@@ -136,17 +136,17 @@ class Catalog(PersistentTask):
 
     def names(self) -> list[str]:
         """The services that have instances in any state."""
-        self._warn_if_unknown()
+        self._check_known()
         return sorted(self._services)
 
     def instances(self, service: str) -> Sequence[Instance]:
         """The passing instances of a service, sorted by address. It is the same object until the service changes."""
-        self._warn_if_unknown(service)
+        self._check_known(service)
         return self._services[service].instances() if service in self._services else ()
 
     def statuses(self, service: str) -> Sequence[Status]:
         """All instances of a service in any state, by address. It is the same object until the service changes."""
-        self._warn_if_unknown(service)
+        self._check_known(service)
         return self._services[service].statuses() if service in self._services else ()
 
     def status(self, identity: InstanceIdentity) -> Status | None:
@@ -194,7 +194,7 @@ class Catalog(PersistentTask):
             index: an earlier result of :meth:`index`, or of :attr:`latest_index` without a name. If there has been a
                 change since then, the call returns immediately.
         """
-        self._warn_if_unknown(service)
+        self._check_known(service)
         if index is not None and index != (self.index(service) if service else self._index):
             return True
         group = self._waiting_by_service.setdefault(service, DeferredGroup())
@@ -213,12 +213,12 @@ class Catalog(PersistentTask):
         """
         return self._entries.spared(read_at)
 
-    def _warn_if_unknown(self, service: str = "") -> None:
-        """Report a read whose empty result does not mean that there are no instances."""
+    def _check_known(self, service: str = "") -> None:
+        """Refuse a read whose empty result would not mean that there are no instances."""
         if self._work is None:
-            warnings.warn("this catalog is empty until its `async with` block begins", RuntimeWarning, stacklevel=3)
-        elif service and self._name and service != self._name:
-            warnings.warn(f"this catalog follows only the service {self._name!r}", RuntimeWarning, stacklevel=3)
+            raise RuntimeError("this catalog has not read the services yet; use it in an `async with` block")
+        if service and self._name and service != self._name:
+            raise ValueError(f"this catalog follows only {self._name!r}; for other services, make one without a name")
 
     # --- following the cluster ---------------------------------------------------------------------------------------
 
