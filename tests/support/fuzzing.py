@@ -374,7 +374,7 @@ def _read_token(data: bytes) -> None:
 
 def _read_environment(data: bytes) -> None:
     with suppress(ValueError):
-        parse_environment(data, lambda _: None)
+        parse_environment(data)
 
 
 # --- the HTTP API ----------------------------------------------------------------------------------------------------

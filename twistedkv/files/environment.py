@@ -4,7 +4,6 @@ systemd starts a service even if it ignores a line, or takes shell syntax litera
 """
 
 import re
-from collections.abc import Callable
 from typing import Final
 
 # Before version 254, systemd continues a comment that ends with a backslash. That matters only before an assignment.
@@ -32,15 +31,12 @@ _ENCODING: Final = "systemd requires UTF-8 without a byte order mark; save the f
 _OR_QUOTE: Final = "or, if it belongs to the value, put the whole value in single quotes"
 
 
-def parse_environment(data: bytes, warn: Callable[[str], object] | None = None) -> dict[str, str]:
+def parse_environment(data: bytes) -> dict[str, str]:
     """Return the variables that systemd gives a service.
 
-    Args:
-        warn: gets a message for each doubtful line. It has the line's number and the correction, but none of its text,
-            which may be a password.
-
     Raises:
-        ValueError: a value is not text, or without ``warn``, a line is doubtful.
+        ValueError: a value is not text, or a line is doubtful. The message has the line's number and the correction,
+            but none of its text, which may be a password.
     """
     text = _HARMLESS_MARK.sub("", data.decode("utf-8", "surrogateescape"))
     variables: dict[str, str] = {}
@@ -54,9 +50,7 @@ def parse_environment(data: bytes, warn: Callable[[str], object] | None = None) 
         is_unreadable = _NOT_TEXT.search(found[0])
         if mistake or is_unreadable:
             line = text.count("\n", 0, found.start()) + 1
-            if warn is None or is_unreadable:
-                raise ValueError(f"line {line}: {_ENCODING if is_unreadable else mistake}")
-            warn(f"line {line}: {mistake}")
+            raise ValueError(f"line {line}: {_ENCODING if is_unreadable else mistake}")
     return variables
 
 

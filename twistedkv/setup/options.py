@@ -2,7 +2,7 @@
 
 import os
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -98,10 +98,10 @@ def resolve(backup_dir: str, member_flags: Mapping[str, str], environment: Mappi
     return MemberSetup(config, has_data, text, variables, _s3_variables(environment if may_change else {}))
 
 
-def variables_in(path: Path, warn: Callable[[str], object] = lambda _: None) -> dict[str, str]:
+def variables_in(path: Path) -> dict[str, str]:
     """The variables in a file for ``EnvironmentFile=``; none if it does not exist."""
     try:
-        return parse_environment(path.read_bytes(), lambda mistake: warn(f"{path}: {mistake}"))
+        return parse_environment(path.read_bytes())
     except FileNotFoundError:
         return {}
     except ValueError as error:

@@ -80,14 +80,12 @@ class SetupTests(HostsCase):
             self.a.run(f"chmod a+rX {path}")
         self.a.run(f"{FIRST}; systemctl restart twistedkv")
 
-    def test_lines_that_systemd_ignores_cause_a_warning(self):
+    def test_lines_that_systemd_ignores_are_refused(self):
         self.a.run("mkdir /etc/twistedkv.d")
-        paths = "/etc/twistedkv.d/s3.env", "/etc/default/twistedkv"
-        for path in paths:
+        for path in ("/etc/twistedkv.d/s3.env", "/etc/default/twistedkv"):
             self.a.run(f"cat > {path}", f"TWISTEDKV_NAME=a\nexport B=2\nTWISTEDKV_ADDRESS={self.a.address}\n")
-        status, output = self.a.attempt(FIRST)
-        self.assertEqual((status, [output.count(f"{path}: line 2") for path in paths]), (0, [1, 1]), output)
-        self.assertEqual(self.a.run(f"cat {' '.join(paths)}").count("export B=2"), 2)
+            self.assert_refused(self.a, FIRST, f"{path}: line 2")
+            self.a.run(f"rm {path}")
 
     def test_empty_options_are_unset(self):
         self.a.run("cat > /etc/default/twistedkv", "TWISTEDKV_NAME=a\nTWISTEDKV_JOIN=\nTWISTEDKV_ADDRESS=\n")

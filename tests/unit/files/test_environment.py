@@ -1,7 +1,6 @@
 """Files of variables are read as systemd reads them, and doubtful lines are reported."""
 
 import ctypes  # noqa: TID251 - only this test calls systemd's library
-import re
 from itertools import takewhile
 from pathlib import Path
 from random import Random
@@ -58,12 +57,6 @@ class ParseTests(SynchronousTestCase):
             self.assertIn("line 3:", message, line)
             self.assertNotIn("secret", message)
 
-    def test_doubtful_lines_cause_warnings(self):
-        mistakes = []
-        variables = parse_environment(b"export A=1\nB=pa$SWORD\nC='c' # d\nD=1\n", mistakes.append)
-        self.assertEqual(variables, {"B": "pa$SWORD", "C": "c# d", "D": "1"})
-        self.assertEqual([mistake.partition(":")[0] for mistake in mistakes], ["line 1", "line 2", "line 3"])
-
     def test_other_encodings_are_refused(self):
         for encoding in ("utf-8-sig", "utf-16", "utf-16-le"):
             self.assertIn("UTF-8", str(self.assertRaises(ValueError, parse_environment, "A=b\n".encode(encoding))))
@@ -90,11 +83,9 @@ class SystemdTests(SynchronousTestCase):
         for _ in range(3000):
             data = random_file(dice)
             try:
-                variables = parse_environment(data, (mistakes := []).append)
+                variables = parse_environment(data)
             except ValueError:
                 continue
-            if mistakes and re.search(rb"(?:\A|[\r\n])[ \t]*[#;].*\\[\r\n]", data):
-                continue  # It depends on the version of systemd whether a comment continues.
             self.assertEqual(variables, self.read_by_systemd(data), data)
 
     def test_files_that_setup_writes(self):

@@ -78,8 +78,6 @@ def setup(backup_dir: str | None, replica: bool, dry_run: bool, **member_options
     try:
         if not dry_run:
             checks.check_machine()
-        for path in layout.MEMBER_VARIABLES_FILE, layout.S3_VARIABLES_FILE:
-            options.variables_in(path, lambda mistake: click.echo(f"Warning: {mistake}", err=True))
         member = options.resolve(backup_dir or "", flags, os.environ)
         if not member.has_compaction_threshold:
             advice = f"to turn it on, set auto-compaction-threshold = 80 in {layout.CONFIG_FILE} on all members"
