@@ -150,7 +150,8 @@ class ManagedClusterTests(EtcdCase):
         etcd.initial_cluster = ",".join(f"{each.name}={each.peer_url}" for each in (self.first, etcd))
         etcd.cluster_state = "existing"
         etcd.start()
-        self.assertIn("member etcd", self.admin("certs", "revoke", "shop", "--require-all", status=1))
+        self.assertIn("member etcd", self.admin("certs", "revoke", "shop", status=1))
+        self.assertIn("member etcd", self.admin("certs", "revoke", "shop", "--no-require-all"))
         self.assertIn("member etcd", self.admin("certs", "rotate-ca", status=1))
         self.assertIn("member etcd", self.admin("user", "invite", "new", status=1))
         self.assertIn("saved", self.admin(f"--endpoints={etcd.endpoint}", "get", "key"))

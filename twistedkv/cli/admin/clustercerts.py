@@ -155,7 +155,9 @@ def _warn_of_outsiders(response: pb.RegisterResponse) -> None:
 
 @click.command(cls=Command, example="certs revoke shop")
 @click.argument("name", metavar="NAME|ID|FILE")
-@click.option("--require-all", is_flag=True, help="Fail if a member may still accept the certificates.")
+@click.option(
+    "--require-all/--no-require-all", default=True, help="Fail if a member may still accept the certificates."
+)
 @connected
 async def revoke(channel: Channel, name: str, require_all: bool) -> None:
     """Revoke certificates, and wait until each member rejects them and has closed their connections.
@@ -168,9 +170,9 @@ async def revoke(channel: Channel, name: str, require_all: bool) -> None:
     Only FILE works for a certificate from `certs create` that has never connected, and for the peer.crt and client.crt
     of a member that was removed before the first invitation or `certs adopt`.
 
-    The command waits up to ten seconds, and lists the members that may still accept the certificates; run it again to
-    recheck them. The revocation stays in force, and the exit status is 0 unless you add --require-all. A member that is
-    not running does not count as a failure, because it learns of the revocation before it serves clients again. An
+    The command waits up to ten seconds, and fails if a member may still accept the certificates; run it again to
+    recheck them. The revocation stays in force. With --no-require-all, such a member is only a warning. A member that
+    is not running does not count as a failure, because it learns of the revocation before it serves clients again. An
     unresponsive member may serve the client until five seconds after it has caught up. etcd members, and members with
     certificates from your own CA, do not reliably reject the client.
     """
@@ -193,7 +195,6 @@ async def revoke(channel: Channel, name: str, require_all: bool) -> None:
     except CommandError as error:
         if require_all:
             raise
-        # This is only a warning, because the revocation itself has succeeded, and scripts rely on that exit status.
         say(f"Warning: {error}; {error.hint}.")
 
 
