@@ -61,6 +61,34 @@ class V2Scenarios:
         self.assertEqual({path: (self.node(path) or {}).get("value") for path in copied}, copied)
         self.assertIn("4 keys: 0 new, 0 changed, 4 unchanged.", self.tkv("v2", "import", "--prefix=/old"))
 
+    def post(self, path: str, body: str) -> None:
+        """Add a numbered v2 key to a directory."""
+        answer = self.v2.ask(form("POST", f"/v2/keys{path}".encode(), body.encode()))
+        self.assertEqual(answer.status, 201, answer.body)
+
+    def test_import_of_queues(self) -> None:
+        """Imported keys and directories keep their numbers, and new ones sort after them."""
+        self.start_with_v2()
+        jobs = [f"/a/jobs/{number:020}" for number in (20, 300)]
+        batch, other = f"/batches/{900:020}", f"/ids/{2**63:020}"
+        self.put_all(dict.fromkeys([*jobs, f"{batch}/job", other], "old"))
+        self.tkv("v2", "import", "--yes")
+        for number in range(30):
+            self.post("/a/jobs", f"value={number}")
+        self.post("/batches", "dir=true")
+        found = sorted((node["key"], node["value"]) for node in self.node("/a/jobs")["nodes"])
+        self.assertEqual([key for key, _ in found[:2]], jobs)
+        self.assertEqual([value for _, value in found], ["old", "old", *map(str, range(30))])
+        self.assertEqual(min(node["key"] for node in self.node("/batches")["nodes"]), batch)
+        self.assertEqual({node["key"] for node in self.node("/?hidden=true")["nodes"]}, {"/a", "/batches", "/ids"})
+
+    def test_queue_that_the_index_cannot_reach(self) -> None:
+        """The import is refused, and writes no key."""
+        self.start_with_v2()
+        self.put_all({f"/jobs/{10**9:020}": "old", "/other": "v"})
+        self.assertIn("/jobs/", self.refusal("v2", "import", "--yes"))
+        self.assertIsNone(self.node("/?hidden=true").get("nodes"))
+
     def test_keys_that_expire(self) -> None:
         """A TTL becomes a lease with the remaining time, and the other way round. Keys expire with their directory."""
         self.start_with_v2()

@@ -9,6 +9,7 @@ from contextlib import aclosing
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
+from uuid import uuid4
 
 from twistedkv.cli.admin.servers import newest_server
 from twistedkv.client import methods
@@ -35,11 +36,11 @@ _UNKNOWN: Final = "\udfff"  # That sequence is replaced by this lone surrogate, 
 
 
 class V2RequestError(RPCError):
-    """The server refused a request; ``number`` is etcd's error code, or 0."""
+    """The server refused a request; ``number`` is etcd's error code, or 0, and ``index`` is the store's index."""
 
-    def __init__(self, text: str, number: int = 0) -> None:
+    def __init__(self, text: str, number: int = 0, index: int = 0) -> None:
         super().__init__(Code.UNKNOWN, text)
-        self.number = number
+        self.number, self.index = number, index
 
 
 def is_text(received: str) -> bool:
@@ -128,6 +129,16 @@ class V2Client:
                 return None
             raise
 
+    async def index(self) -> int:
+        """The index of the last change. Only errors have it in their body, so this reads a key that does not exist."""
+        try:
+            await self.request("GET", f"/v2/keys/_{uuid4()}")
+        except V2RequestError as error:
+            if error.number != KEY_NOT_FOUND:
+                raise
+            return error.index
+        raise V2RequestError(f"{self._endpoint} does not report its v2 index")
+
     async def top_keys(self) -> Sequence[V2Key]:
         """The keys and directories in the root directory."""
         return (await self._read(V2Key("/", None)))[1]
@@ -173,7 +184,7 @@ class V2Client:
                     self._fields = {}
                     return await self.request(method, target, form)
                 text += "; add --user NAME:PASSWORD for a user of the v2 API"
-            raise V2RequestError(text, found.get("errorCode", 0))
+            raise V2RequestError(text, found.get("errorCode", 0), found.get("index", 0))
         return found
 
     async def aclose(self) -> None:

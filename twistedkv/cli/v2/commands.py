@@ -106,6 +106,8 @@ async def import_(channel: Channel, /, prefix: str, **flags: Any) -> ExitStatus:
     Copies all v3 keys whose name is a path such as /a/b after PREFIX. The path becomes the v2 key. A key with a lease
     gets its remaining time as TTL. An existing v2 key with a TTL counts as a key with a live lease.
 
+    If POST has numbered some keys, the v2 index is first raised to their highest number, so that new keys sort last.
+
     Shows what would change, and asks before copying. Other v2 keys are kept. To resume after an interruption, repeat
     the command.
 

@@ -1,15 +1,18 @@
 """Copies keys from the v2 API to the v3 API, and back."""
 
+import itertools
 import math
 import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import partial
 from typing import Final
+from uuid import uuid4
 
 import click
 from twisted.internet.defer import Deferred, FirstError, gatherResults
 
-from twistedkv.cli.failures import ExitStatus
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.review import PlanReview
 from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.cli.terminal import progress
@@ -39,6 +42,9 @@ from twistedkv.text.printable import printable
 # Writes run in parallel, because each one waits for the disk and the v2 API has no transactions.
 _CONNECTIONS: Final = 16
 _MAX_NAMED: Final = 20
+# POST names a key or a directory after the store's index, in 20 digits. No cluster makes 10**15 changes.
+_NUMBERED: Final = re.compile(r"/0{5}([0-9]{15})(?=/|\Z)")
+_MAX_INDEX_GAP: Final = 1_000_000  # Each write raises the index by one, so this gap can take half an hour.
 _NOT_UTF8: Final = "not UTF-8"
 _EMPTY: Final = "empty directory"
 
@@ -123,7 +129,31 @@ class V2Importer:
                     self._compare(key, found[key.path])
                 read += len(page)
                 report(read, scan.count)
-        return await self._review.carry_out(self._plan, self._apply)
+        return await self._review.carry_out(self._plan, partial(self._apply, await self._index_gap()))
+
+    async def _index_gap(self) -> int:
+        """By how much the store's index must rise, so that POST numbers new keys after the imported ones."""
+        numbers = ((int(number), path) for path in self._paths for number in _NUMBERED.findall(path))
+        highest, path = max(numbers, default=(0, ""))
+        if (gap := highest and highest - await self.clients[0].index()) > _MAX_INDEX_GAP:
+            raise CommandError(
+                f"nothing was changed: POST would number the next {gap:,} keys before {printable(path.encode())}",
+                hint="move the old cluster with `tkv member replace`, which keeps its numbering; or delete the "
+                "queue's v3 keys with `tkv del`, import the rest, and POST the jobs again",
+            )
+        return gap
+
+    async def _raise_index(self, gap: int) -> None:
+        """Write a hidden key ``gap`` times, which all members and etcd count alike. It expires if it is left behind."""
+        key, done = V2Key(f"/_{uuid4()}", ""), itertools.count(1)
+
+        async def write(client: V2Client, key: V2Key) -> None:
+            await client.request("PUT", f"/v2/keys{key.path}", "ttl=60")
+            report(next(done), gap)
+
+        with progress("Raising the v2 index", "writes") as report:
+            await self._for_each([key] * gap, write)
+        await self.clients[0].delete(key.path)
 
     async def _key_of(self, pair: KeyValue) -> V2Key | None:
         """The v2 key for a v3 key. None if there cannot be one, or if its lease has just ended."""
@@ -173,12 +203,14 @@ class V2Importer:
         self._review.note(change)
         self._writes.append(key)
 
-    async def _apply(self) -> None:
+    async def _apply(self, index_gap: int) -> None:
         async def write(client: V2Client, key: V2Key) -> None:
             await client.set(key.path, _pair_of(key).value, key.end_s, key.modified_index)
             self._done += 1
             report()
 
+        if index_gap > 0:  # This comes first, so that an interrupted import leaves no queue that is ahead of the index.
+            await self._raise_index(index_gap)
         with self._review.applying(self._plan, lambda: self._done) as report:
             try:
                 await self._for_each(self._writes, write)
