@@ -12,7 +12,7 @@ from twistedkv.client.kv.changes import Change
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.values import as_text
 from twistedkv.client.settings.schema import settings_reader
-from twistedkv.client.settings.tree import InvalidSettingsError, SettingFindings, SettingNode
+from twistedkv.client.settings.tree import InvalidSettingsError, SettingNode
 from twistedkv.client.transport.channel import Channel
 from twistedkv.pb.kv_pb2 import Event
 
@@ -46,8 +46,6 @@ class ValidatingMirror[T](Mirror):
         super().__init__(channel, prefix, on_change)
         self._read = read
         self._problems: dict[str, str] = {}
-        self._findings = SettingFindings()  # Those of the last valid object.
-        self._valid: tuple[dict[bytes, bytes], dict[bytes, int]] = {}, {}  # Its values and revisions.
         self._revisions: dict[bytes, int] = {}  # The revision of each key's last change.
 
     @property
@@ -57,8 +55,7 @@ class ValidatingMirror[T](Mirror):
 
     def inherit(self, parent: Mirror) -> None:
         if isinstance(parent, ValidatingMirror) and parent._begun:
-            self._settings, self._problems, self._findings = parent._settings, parent._problems, parent._findings
-            self._valid = parent._valid
+            self._settings, self._problems = parent._settings, parent._problems
         super().inherit(parent)
 
     async def _read_values(self, reader: RangeReader) -> dict[bytes, bytes]:
@@ -77,11 +74,8 @@ class ValidatingMirror[T](Mirror):
     def _process(self, changes: list[Change]) -> list[Change]:
         if self._begun and not changes:
             return []
-        root = SettingNode.of(self._prefix, self._values, self._revisions)
         try:
-            settings = self._read(root)
-            if self._begun and self._changes_valid_keys(root.findings.lenient - self._findings.lenient):
-                raise InvalidSettingsError(self._new_warnings(root.findings) or root.findings.warnings)
+            settings = self._read(SettingNode.of(self._prefix, self._values, self._revisions))
         except InvalidSettingsError as error:
             if not self._begun:
                 raise
@@ -89,44 +83,12 @@ class ValidatingMirror[T](Mirror):
             return []
         if self._problems:
             _log.info("the settings in {prefix!r} are valid again", prefix=as_text(self._prefix))
-        self._log_findings(root.findings)
         is_new = self._begun and settings != self._settings
         self._settings, self._problems = settings, {}
-        self._valid = dict(self._values), dict(self._revisions)
         if not is_new:
             return []
         first = changes[0]
         return [_SettingsChange(first.key, first.value, first.revision, first.previous, settings)]
-
-    def _changes_valid_keys(self, folders: set[str]) -> bool:
-        """Whether the lenient rules for these folders would drop or rename a part of the last valid object.
-
-        For example, a typo in the value of ``limits//api/search`` must not also remove ``limits//api/login``.
-        """
-        if not folders:
-            return False
-        values, revisions = self._valid
-        remaining = {key: value for key, value in values.items() if key in self._values}
-        strict, lenient = (SettingNode.of(self._prefix, remaining, revisions) for _ in range(2))
-        for folder in folders:
-            if (node := lenient.last_strict_node(folder)).key == folder:
-                node.make_lenient()
-        try:
-            return self._read(strict) != self._read(lenient)
-        except InvalidSettingsError:
-            return False
-
-    def _new_warnings(self, findings: SettingFindings) -> dict[str, str]:
-        return {key: reason for key, reason in findings.warnings.items() if key not in self._findings.warnings}
-
-    def _log_findings(self, findings: SettingFindings) -> None:
-        """Log the warnings that the previous object did not have."""
-        new = self._new_warnings(findings)
-        for key in sorted((findings.mappings - findings.lists) & self._findings.lists):
-            new[key] = "this list has become a mapping; number its keys from 0, or declare it as a list"
-        for key, reason in new.items():
-            _log.warn("ambiguous setting {key!r}: {reason}", key=key, reason=reason)
-        self._findings = findings
 
     def _log_problems(self, problems: dict[str, str], changes: list[Change]) -> None:
         """Log the problems that are new, or whose key has another invalid value."""

@@ -66,10 +66,15 @@ def scalar_reader(annotation: object) -> Callable[[SettingNode], object] | None:
     if annotation is str:
         return _string
     if annotation is bytes:
-        return lambda node: node.text().encode() if node.stored is None else node.stored
+        return SettingNode.data
     if choices := choices_of(annotation):
         return _choice_reader(choices)
     return _READERS.get(annotation) if isinstance(annotation, type) else None
+
+
+def is_boolean(node: SettingNode) -> bool:
+    """Whether the value is a Boolean in a dataclass or in a pydantic model, which also accepts single letters."""
+    return node.data().decode("utf-8-sig", "replace").strip().lower() in (*_BOOLEANS, "t", "f", "y", "n")
 
 
 def choices_of(annotation: object) -> tuple[object, ...]:

@@ -20,14 +20,13 @@ from typing import (
     runtime_checkable,
 )
 
-from twistedkv.client.settings.scalars import choices_of, plain_value, scalar_reader
-from twistedkv.client.settings.tree import InvalidSettingsError, SettingNode, find_members
+from twistedkv.client.settings.scalars import choices_of, is_boolean, plain_value, scalar_reader
+from twistedkv.client.settings.tree import InvalidSettingsError, SettingNode, SettingsConflictError, find_members
 
 Reader = Callable[[SettingNode], Any]
 
 _SEQUENCES: Final = {list: list, abc.Sequence: list, tuple: tuple, set: set, abc.Set: set, frozenset: frozenset}
 _MAPPINGS: Final = (dict, abc.Mapping)
-_MAX_ATTEMPTS: Final = 8  # After this many attempts to read a tree, all of it becomes lenient.
 _MIN_SECRET_LENGTH: Final = 6  # Shorter values are not redacted, because they also occur in messages by chance.
 
 
@@ -49,28 +48,10 @@ def settings_reader[T](kind: type[T]) -> Callable[[SettingNode], T]:
 
 
 def _read_root(read: Reader, root: SettingNode) -> Any:
-    """Apply the lenient rules to invalid keys, then to ever larger folders. Other keys keep their meaning."""
-    failures: list[dict[str, str]] = []
-    while True:
-        try:
-            return _read_once(read, root)
-        except InvalidSettingsError as error:
-            failures.append(error.problems)
-        first, last = failures[0], failures[-1]
-        if root.is_lenient:  # Keys that are valid by one set of rules are not the cause.
-            raise InvalidSettingsError({key: first[key] for key in first if key in last} or first)
-        for key in last:
-            root.findings.warn(key, "this does not fit the declared type, so it and other nested keys may be ignored")
-        nodes = map(root.last_strict_node, last) if last and len(failures) < _MAX_ATTEMPTS else [root]
-        for node in {node.key: node for node in nodes}.values():
-            node.make_lenient()
-
-
-def _read_once(read: Reader, root: SettingNode) -> Any:
     try:
         return read(root)
-    except InvalidSettingsError:
-        raise
+    except InvalidSettingsError as error:
+        raise InvalidSettingsError(error.problems) from None
     # No stored value may end a mirror, not even one that causes another error, such as a list in a set.
     except Exception as error:
         raise root.invalid(f"creating the object has raised {type(error).__name__}") from None
@@ -91,14 +72,16 @@ class _ReaderBuilder:
         if origin is UnionType:
             options = [(option, self.reader(option, where)) for option in arguments if option is not NoneType]
             read = options[0][1] if len(options) == 1 else self._typed_union(options)
-            return lambda node: None if NoneType in arguments and node.is_null else read(node)
+            return partial(_read_optional, read, _has_parts(annotation)) if NoneType in arguments else read
         if origin is tuple and arguments and arguments[-1] is not ...:
             return partial(_read_tuple, [self.reader(item, where) for item in arguments])
         if origin in _SEQUENCES:
             return self._sequence(_SEQUENCES[origin], self.reader(arguments[0] if arguments else Any, where))
         if origin in _MAPPINGS:
             name, value = arguments or (str, Any)
-            return partial(_read_mapping, self._name(name, where), self.reader(value, where), _has_parts(value))
+            read_name, has_flags = self._name(name, where), _unwrapped(value) is bool
+            entries = _nested_entries if _has_parts(value) else partial(_plain_entries, read_name, has_flags)
+            return partial(_read_mapping, entries, read_name, self.reader(value, where))
         if not _is_record(annotation):
             return self._scalar(annotation, where)
         if annotation not in self._records:
@@ -131,15 +114,8 @@ class _ReaderBuilder:
 
         def read(node: SettingNode) -> object:
             node = node if has_parts else node.as_leaf()
-            if not node.is_lenient:
-                kind = node.json_type() if node.has_value or node.children or node.paths else dict
-                try:
-                    content = None if node.is_lenient else reader_for(kind, node.stored is not None)(node)
-                except InvalidSettingsError:
-                    if not node.is_lenient:
-                        raise
-            # Both steps above may have found an ambiguity.
-            return node.note_inferred(read_in_order(node) if node.is_lenient else content)
+            kind = node.json_type() if node.has_value or node.children or node.paths else dict
+            return reader_for(kind, node.stored is not None)(node)
 
         return read
 
@@ -147,11 +123,9 @@ class _ReaderBuilder:
         """Return the reader for a mapping's names. It converts numbers, so that ``1`` and ``01`` are seen as equal."""
         options = get_args(annotation) if get_origin(annotation) is UnionType else [annotation]
         if annotation in (int, float, bool):
-            strict = _ReaderBuilder().reader(annotation, where)
-        else:  # A name is always a string in JSON, so its JSON type must not choose among the types of a union.
-            strict = self._union([self.reader(option, where) for option in options if option is not NoneType])
-        lenient = self.reader(annotation, where)
-        return lambda node: (lenient if node.is_lenient else strict)(node)
+            return _ReaderBuilder().reader(annotation, where)
+        # A name is always a string in JSON, so its JSON type must not choose among the types of a union.
+        return self._union([self.reader(option, where) for option in options if option is not NoneType])
 
     def _scalar(self, annotation: Any, where: str) -> Reader:
         if (read := scalar_reader(annotation)) is None:
@@ -162,7 +136,7 @@ class _ReaderBuilder:
         return readers[0] if len(readers) == 1 else partial(_read_first, readers)
 
     def _sequence(self, kind: type, read: Reader) -> Reader:
-        return lambda node: kind(_read_all(partial(read, item) for item in node.items()))
+        return lambda node: kind(_read_all(partial(read, item) for item in node.items().values()))
 
     def _record(self, kind: Any) -> Reader:
         if _is_pydantic(kind):
@@ -173,12 +147,13 @@ class _ReaderBuilder:
 class _DataclassReader:
     def __init__(self, kind: Any, builder: _ReaderBuilder) -> None:
         self._kind = kind
-        self._types = _field_types(kind)
-        self._readers = {name: builder.reader(hint, f"{kind.__name__}.{name}") for name, hint in self._types.items()}
+        types = _field_types(kind)
+        self._has_parts = {name: _has_parts(hint) for name, hint in types.items()}
+        self._readers = {name: builder.reader(hint, f"{kind.__name__}.{name}") for name, hint in types.items()}
 
     def __call__(self, node: SettingNode, default: object = MISSING) -> object:
         """Read an instance. Missing keys keep the values of ``default``, if that is an instance."""
-        members = find_members(node.members(is_record=True), self._readers, is_lenient=node.is_lenient)
+        members = find_members(node.members(is_record=True), self._has_parts)
         values = _read_all(partial(self._field, node, members, name, default) for name in self._readers)
         try:
             return self._kind(**dict(zip(self._readers, values, strict=True)))
@@ -194,8 +169,7 @@ class _DataclassReader:
         if default is MISSING and declared.default_factory is not MISSING:
             with suppress(TypeError):  # This fails for a nested class with required fields, which the keys may provide.
                 default = declared.default_factory()
-        member = members.get(name)
-        if member is None or not (member.has_value or _has_parts(self._types[name])):
+        if (member := members.get(name)) is None:
             return read(node.absent(name)) if default is MISSING else default
         return read(member, default) if isinstance(read, _DataclassReader) else read(member)
 
@@ -209,10 +183,10 @@ class _InputBuilder(_ReaderBuilder):
         def read_or_pass_on(node: SettingNode) -> object:
             try:
                 return read(node)
-            except InvalidSettingsError:  # A validator may still accept the raw value, such as a comma-separated list.
-                if node.children or node.paths:
+            except InvalidSettingsError as error:
+                if node.children or node.paths or isinstance(error, SettingsConflictError):
                     raise
-                return node.raw()
+                return node.raw()  # A validator may still accept it, such as a comma-separated list.
 
         return read_or_pass_on
 
@@ -235,10 +209,10 @@ class _InputBuilder(_ReaderBuilder):
         readers = {name: self.reader(hint, f"{kind.__name__}.{name}") for name, hint in types.items()}
         if getattr(kind, "__pydantic_root_model__", False):
             return readers["root"]
+        has_parts = {name: _has_parts(hint) for name, hint in types.items()}
 
         def read(node: SettingNode) -> dict[str, object]:
-            found = find_members(node.members(is_record=True), readers, is_lenient=node.is_lenient)
-            found = {name: member for name, member in found.items() if member.has_value or _has_parts(types[name])}
+            found = find_members(node.members(is_record=True), has_parts)
             values = _read_all(partial(readers[name], member) for name, member in found.items())
             return _required_sections(kind) | dict(zip(found, values, strict=True))
 
@@ -247,49 +221,82 @@ class _InputBuilder(_ReaderBuilder):
 
 def _read_all[T](reads: Iterable[Callable[[], T]]) -> list[T]:
     """Return the results, or raise one error with the problems of all."""
-    values, problems = [], {}
+    values, problems, kind = [], {}, InvalidSettingsError
     for read in reads:
         try:
             values.append(read())
         except InvalidSettingsError as error:
             problems.update(error.problems)
+            if isinstance(error, SettingsConflictError):
+                kind = SettingsConflictError
     if problems:
-        raise InvalidSettingsError(problems)
+        raise kind(problems)
     return values
 
 
+def _accepted(readers: list[Reader], node: SettingNode) -> Iterator[object]:
+    """Yield the result of each reader whose type fits."""
+    for read in readers:
+        try:
+            yield read(node)
+        except SettingsConflictError:
+            raise
+        except InvalidSettingsError:
+            continue
+
+
 def _read_first(readers: list[Reader], node: SettingNode) -> object:
-    for read in readers[:-1]:
-        with suppress(InvalidSettingsError):
-            return read(node)
-    return readers[-1](node)
+    content = next(_accepted(readers[:-1], node), MISSING)
+    return readers[-1](node) if content is MISSING else content
+
+
+def _read_optional(read: Reader, has_parts: bool, node: SettingNode) -> object:
+    return None if (node if has_parts else node.as_leaf()).is_null else read(node)
 
 
 def _read_tuple(readers: list[Reader], node: SettingNode) -> tuple[object, ...]:
-    if len(items := node.items()) != len(readers):
-        raise node.invalid(f"expected {len(readers)} items")
-    return tuple(_read_all(map(partial, readers, items)))
+    if list(map(int, items := node.items())) != list(range(len(readers))):
+        raise node.invalid(f"expected {len(readers)} items, numbered from 0")
+    return tuple(_read_all(map(partial, readers, items.values())))
 
 
-def _read_mapping(read_name: Reader, read_value: Reader, is_nested: bool, node: SettingNode) -> dict[object, object]:
+def _read_mapping(entries: Reader, read_name: Reader, read_value: Reader, node: SettingNode) -> dict[object, object]:
     if not (node.has_value or node.children or node.paths):
         raise node.invalid("the key is missing")
-    members = node.members(has_leaves=not is_nested)
-    if is_nested:
-        node.check_names()
-        members = node.members() if node.is_lenient else members
+    members = entries(node)
     names = _read_all(partial(read_name, member.part(name)) for name, member in members.items())
-    if len(set(names)) < len(names):
-        node.findings.warn(node.key, "two names are equal in the declared type, so only the last one is used")
-    return dict(zip(names, _read_all(partial(read_value, member) for member in members.values()), strict=True))
+    values = _read_all(partial(read_value, member) for member in members.values())
+    mapping: dict[object, object] = {}
+    for name, value, member in zip(names, values, members.values(), strict=True):
+        if mapping.setdefault(name, value) is not value and mapping[name] != value:
+            raise member.conflict("two names with different values are equal in the declared type; delete one of them")
+    return mapping
+
+
+def _nested_entries(node: SettingNode) -> dict[str, SettingNode]:
+    node.check_names()
+    return node.members()
+
+
+def _plain_entries(read_name: Reader, has_flags: bool, node: SettingNode) -> dict[str, SettingNode]:
+    """Return the entries of a mapping whose values have no parts. Their names may contain slashes.
+
+    A key below an entry is unknown if its name does not fit the type, or if it is no Boolean in a mapping of flags.
+    """
+    members = node.members(has_leaves=True)
+
+    def is_unknown(name: str, member: SettingNode) -> bool:
+        entry, slash, _ = name.partition("/")
+        if not (slash and entry in members and member.stored is not None):
+            return False
+        return (has_flags and not is_boolean(member)) or not list(_accepted([read_name], member.part(name)))
+
+    return {name: member for name, member in members.items() if not is_unknown(name, member)}
 
 
 def _read_alternatives(readers: list[Reader], node: SettingNode) -> object:
     """Return input that suits each type of a union, so that pydantic can choose."""
-    inputs = []
-    for read in readers:
-        with suppress(InvalidSettingsError):
-            inputs.append(read(node))
+    inputs = list(_accepted(readers, node))
     if objects := [content for content in inputs if isinstance(content, dict)]:
         return dict(ChainMap(*objects))
     lists = [content for content in inputs if isinstance(content, list)]
@@ -308,7 +315,8 @@ def _validate(kind: Any, read: Reader, node: SettingNode) -> object:
 
 def _key_of(detail: dict[str, Any], node: SettingNode) -> str:
     for name in map(str, detail.get("loc", ())):
-        if member := node.children.get(name) or node.paths.get(name) or find_members(node.children, [name]).get(name):
+        member = node.children.get(name) or node.paths.get(name)
+        if member := member or find_members(node.children, {name: True}).get(name):
             node = member
         # The last condition excludes a name that is the tag of a union.
         elif detail["type"] == "missing" and not node.has_value and name not in node.texts():

@@ -404,10 +404,10 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
 
 
 async def _warn_of_objects(planner: Planner, folders: Sequence[bytes], imported: Iterable[bytes]) -> None:
-    """Warn of JSON objects that are stored under the name of one of these folders, or of a folder above them."""
+    """Warn of JSON objects and arrays that are stored under the name of one of these folders, or of one above them."""
     above = {folder[:end] for folder in folders for end in range(1, len(folder)) if folder.startswith(b"/", end)}
     async with aclosing(_current(planner, sorted(above))) as pairs:
-        objects = {pair.key async for pair in pairs if isinstance(pair, KeyValue) and pair.value.startswith(b"{")}
+        objects = {pair.key async for pair in pairs if isinstance(pair, KeyValue) and pair.value[:1] in (b"{", b"[")}
     for key in sorted(objects.difference(imported)) if objects else ():
         planner.plan.warn(key, "this value is kept, and mirror_settings merges it with the imported keys below it")
 

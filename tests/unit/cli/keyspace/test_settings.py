@@ -11,7 +11,6 @@ from typing import Any
 
 import pydantic
 import yaml
-from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.commands.changes import ChangeCase
@@ -75,10 +74,9 @@ class RoundTripTests(SynchronousTestCase):
                     self.assertIn("'item", str(error))
                     is_exact[False] += 1
                     continue
-                said = [*warnings, *root.findings.warnings]
                 if json.dumps(found, sort_keys=True) != json.dumps(value, sort_keys=True):
-                    self.assertIn("item", "".join(said), (value, annotation, found))
-                is_exact[not said] += 1
+                    self.assertIn("item", "".join(warnings), (value, annotation, found))
+                is_exact[not warnings] += 1
         self.assertGreater(is_exact[True], 1.5 * is_exact[False])
 
 
@@ -96,18 +94,20 @@ class SettingsTests(ChangeCase):
         return "".join(line for line in said.splitlines() if "tkv revert" not in line)
 
     def mirrored(self, annotation, prefix="s/"):
-        """The setting in a dataclass and in a model as JSON, which distinguishes 1 from True; None after a warning."""
+        """The setting in a dataclass and in a model as JSON, which distinguishes 1 from True; None if it is invalid."""
         found = set()
         for kind in classes_with(annotation):
             mirror = Client.over(self.channel()).mirror_settings(prefix, kind)
 
             async def read(mirror=mirror):
-                async with mirror:
-                    return json.dumps(mirror.current.item, sort_keys=True, default=vars)
+                try:
+                    async with mirror:
+                        return json.dumps(mirror.current.item, sort_keys=True, default=vars)
+                except InvalidSettingsError as error:
+                    self.assertIn(f"{prefix}item", str(error))
+                    return None
 
-            with capturedLogs() as events:
-                content = self.run_now(read())
-            found.add(None if any(f"{prefix}item" in event.get("key", "") for event in events) else content)
+            found.add(self.run_now(read()))
         return found
 
     def test_written_values(self):
@@ -127,11 +127,10 @@ class SettingsTests(ChangeCase):
             self.load(value, f"{number}/")
             self.assertEqual(self.mirrored(annotation, f"{number}/"), {json.dumps(value, sort_keys=True)})
 
-    def test_ambiguous_values_get_a_warning(self):
+    def test_ambiguous_values_are_invalid(self):
         for number, (annotation, value) in enumerate(
             [
-                (dict, {"version": "1.10"}),
-                (float | str, "12e345"),
+                (dict, {"commit": "12e345"}),
                 (Any, {"/": "a", "/api": "b"}),
                 (Any, {"0": "a", "2": "b"}),
                 (dict[int, str], {"1": "a", "01": "b"}),
@@ -141,7 +140,7 @@ class SettingsTests(ChangeCase):
             self.load(value, f"{number}/")
             self.assertEqual(self.mirrored(annotation, f"{number}/"), {None}, value)
 
-    def test_value_over_imported_keys_gets_a_warning(self):
+    def test_value_over_imported_keys_is_invalid(self):
         for number, (annotation, old, new) in enumerate(
             [
                 (list[str], ["a"], '["b"]'),
@@ -157,10 +156,10 @@ class SettingsTests(ChangeCase):
             self.assertEqual(self.mirrored(annotation, f"{number}/"), {None}, new)
 
     def test_keys_over_a_value(self):
-        """A list replaces the older value. An object is merged with it, and the import warns of that."""
-        self.put("s/item", "a")
-        self.load(["b"])
-        self.assertEqual(self.mirrored(str | list[str]), {'["b"]'})
+        """An import says that it keeps an older array or object, with which its keys are merged."""
+        self.put("s/item", '["a", "b"]')
+        self.assertIn("s/item", self.load(["c"]))
+        self.assertEqual(self.mirrored(str | list[str]), {'["c", "b"]'})
         self.put("t/item", '{"a": 1, "b": 2}')
         self.assertIn("t/item", self.load({"a": 3}, "t/"))
         self.assertEqual(self.mirrored(dict[str, int], "t/"), {'{"a": 3, "b": 2}'})
@@ -171,11 +170,11 @@ class SettingsTests(ChangeCase):
         outer = make_dataclass("Outer", [("a", record)])
         for number, (types, writes, expected) in enumerate(
             [
-                ([list[int], Any], {"": [1, 2], "/2": 3}, None),
-                ([list[int], Any], {"": [1, 2], "/0": 3}, None),
+                ([list[int], Any], {"": [1, 2], "/2": 3}, [1, 2, 3]),
+                ([list[int], Any], {"": [1, 2], "/0": 3}, [3, 2]),
                 ([list[int], Any], {"": [1], "/0": 3, "/1": 4}, [3, 4]),
-                ([list[record], Any], {"": [{"p": 1, "q": 2}], "/0/p": 3}, None),
-                ([dict[str, list[int]], Any], {"": {"a": [1, 2]}, "/a/1": 3}, None),
+                ([list[record], Any], {"": [{"p": 1, "q": 2}], "/0/p": 3}, [{"p": 3, "q": 2}]),
+                ([dict[str, list[int]], Any], {"": {"a": [1, 2]}, "/a/1": 3}, {"a": [1, 3]}),
                 ([dict[str, dict], outer, Any], {"": {"a": {"p": 1, "q": 2}}, "/a/p": 9}, {"a": {"p": 9, "q": 2}}),
                 ([record, record | str], {"/p": 1, "": {"q": 2}}, {"p": 1, "q": 2}),
                 ([record], {"/p": 1, "": {"p": 2}}, None),
@@ -190,19 +189,30 @@ class SettingsTests(ChangeCase):
                 self.assertEqual(self.mirrored(annotation, f"{number}/"), {expected and json.dumps(expected)}, writes)
 
     def test_list_and_items_of_one_revision(self):
-        for number, (value, expected) in enumerate([("[]", '["a"]'), ('["b"]', None)]):
+        for number, (value, expected) in enumerate([("[]", '["a"]'), ('["b", "c"]', '["a", "c"]')]):
             self.load_file(json.dumps({"item": value, "item/0": "a"}), "a.json", f"--to={number}/")
             self.assertEqual(self.mirrored(list[str], f"{number}/"), {expected})
+
+    def test_import_of_another_list(self):
+        """Without --prune, the old keys stay. They never override a newer value."""
+        for number, (old, new, without_prune) in enumerate(
+            [(["a", "b"], ["c"], '["c", "b"]'), (["a"], [], None), ([], ["a"], '["a"]'), ("a", ["b"], None)]
+        ):
+            prefix = f"{number}/"
+            files = [yaml.safe_dump({"item": value, "other": 1}) for value in (old, new)]
+            for text in files:
+                self.load_file(text, "a.yaml", f"--to={prefix}")
+            for annotation in list[str], Any:
+                self.assertEqual(self.mirrored(annotation, prefix), {without_prune}, new)
+            self.load_file(files[1], "a.yaml", f"--to={prefix}", "--prune")
+            self.assertEqual(self.mirrored(list[str], prefix), {json.dumps(new)})
 
     def test_exponent(self):
         self.assertIn("item/n", self.load_file('item: {n: "1e6"}', "a.yaml", "--to=s/"))
         self.assertEqual(self.mirrored(dict), {'{"n": 1000000.0}'})
 
     def test_overrides(self):
-        """The exact name overrides an older spelling, and a key overrides an object of the same revision."""
-        self.put("s/ITEM", "1")
-        self.put("s/item", "2")
-        self.assertEqual(self.mirrored(int), {"2"})
+        """A key overrides an object of the same revision."""
         self.load_file(json.dumps({"item": '{"a": 1, "b": 2}', "item/a": "3"}), "a.json", "--to=t/")
         for annotation in dict[str, int], Any:
             self.assertEqual(self.mirrored(annotation, "t/"), {'{"a": 3, "b": 2}'})

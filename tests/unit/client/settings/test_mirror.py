@@ -70,25 +70,28 @@ class SettingsMirrorTests(MemoryClusterCase):
         self.addCleanup(lambda: self.run_now(settings.__aexit__()))
         return settings
 
-    def test_ambiguous_key_is_logged_once_without_its_value(self) -> None:
-        self.put(x="19.90")
-        with capturedLogs() as events:
-            settings = self.follow(Any)
-            self.put(other="1")
-            self.put(x="29.90")
-        (warning,) = [formatEvent(event) for event in events if event["log_level"] == LogLevel.warn]
-        self.assertIn("s/x", warning)
-        self.assertNotIn("9.9", warning)
-        self.assertEqual(settings.current.x, 29.9)
+    def test_key_for_one_item(self) -> None:
+        self.put(x='["a", "b", "c"]')
+        settings = self.follow(list[str])
+        self.put(**{"x/1": "z"})
+        self.assertEqual(settings.current.x, ["a", "z", "c"])
 
-    def test_list_that_becomes_a_mapping_is_logged_once(self) -> None:
-        self.put(**{"x/0": "a", "x/1": "b"})
-        mirrors = [self.follow(kind) for kind in (Any, list[str] | dict[str, str], list[str] | str)]
-        with capturedLogs() as events:
-            self.run_now(self.kv.delete("s/x/0"))
-            self.put(**{"x/1": "c"})
-        self.assertEqual([each.current.x for each in mirrors], [{"1": "c"}, {"1": "c"}, ["c"]])
-        self.assertEqual([event["key"] for event in events if event["log_level"] == LogLevel.warn], ["s/x"] * 2)
+    def test_gap_in_an_undeclared_list(self) -> None:
+        self.put(**{"x/0": "a", "x/1": "b", "x/2": "c"})
+        undeclared, declared = self.follow(Any), self.follow(list[str])
+        with self.one_warning():
+            self.run_now(self.kv.delete("s/x/1"))
+            self.cluster.advance(1)
+        self.assertEqual((undeclared.current.x, declared.current.x), (["a", "b", "c"], ["a", "c"]))
+
+    def test_second_spelling(self) -> None:
+        self.enter()
+        with self.one_warning():
+            self.put(HIGH="20")
+        self.assertEqual(self.settings.current, Limits(10))
+        self.run_now(self.kv.delete("s/high"))
+        self.cluster.advance(1)
+        self.assertEqual(self.seen, [Limits(20)])
 
     def test_typo_does_not_drop_the_keys_beside_it(self) -> None:
         self.put(**{"x//api": "100", "x//api/login": "5"})
@@ -102,9 +105,8 @@ class SettingsMirrorTests(MemoryClusterCase):
     def test_note_below_a_flag_does_not_stop_updates(self) -> None:
         self.put(**{"x/beta": "true"})
         settings = self.follow(dict[str, bool])
-        with self.one_warning():
-            self.put(**{"x/beta/owner": "search"})
-            self.put(**{"x/beta": "false"})
+        self.put(**{"x/beta/owner": "search"})
+        self.put(**{"x/beta": "false"})
         self.assertEqual(settings.current.x, {"beta": False})
 
     def test_last_valid_object(self) -> None:

@@ -65,7 +65,8 @@ class Model(pydantic.BaseModel, extra="forbid", strict=True):
 
 def read(kind, values, prefix="s/"):
     stored = {f"s/{name}".encode(): as_bytes(value) for name, value in values.items()}
-    return settings_reader(kind)(SettingNode.of(prefix.encode(), stored))
+    revisions = {key: revision for revision, key in enumerate(stored, 1)}
+    return settings_reader(kind)(SettingNode.of(prefix.encode(), stored, revisions))
 
 
 def classes_with(annotation):
@@ -150,38 +151,55 @@ class SchemaTests(SynchronousTestCase):
         expected = Shop(Database("h", 7), Database("replica", 9), Shop(Database("p")), tags=list(map(str, range(11))))
         self.assertEqual([read(Shop, values, prefix) for prefix in ("s/", "s")], [expected] * 2)
 
-    def test_ambiguous_keys(self):
-        """Written in this order, keys have the result of release 1.1 and one warning. Other fields are unaffected."""
-        for annotation, values, expected, key in [
-            (dict[str, Any], {"x/price": "19.90"}, {"price": 19.9}, "x/price"),
-            (str | float, {"x": "1.10"}, "1.10", "x"),
-            (dict[str, bool], {"x/beta": "true", "x/beta/owner": "me"}, {"beta": True}, "x/beta/owner"),
-            (dict[str, int], {"x/": "note", "x/a": "1"}, {"a": 1}, "x/"),
-            (dict[int, str], {"x/1": "a", "x/1/note": "b"}, {1: "a"}, "x/1/note"),
-            (dict[int, str], {"x/1": "a", "x/01": "b"}, {1: "a"}, "x"),
-            (Any, {"x/0": "a", "x/2": "b"}, ["a", "b"], "x"),
-            (Any, {"x//api": "a"}, {"api": "a"}, "x//api"),
-            (Any, {"x/a": "1", "x": '{"b": 2}'}, {"a": 1}, "x"),
-            (dict[str, int], {"x/a": "1", "x": '{"a": 2, "b": 2}'}, {"a": 1, "b": 2}, "x"),
-            (list[int], {"x/0": "1", "x": "[2]"}, [1], "x"),
-            (list[int], {"x": "[1, 2]", "x/1": "3"}, [3], "x"),
-            (int, {"x": "1", "X": "2"}, 1, "X"),
+    def test_keys_with_one_meaning(self):
+        """The keys are written in this order."""
+        for annotation, values, expected in [
+            (dict[str, Any], {"x/price": "19.90", "x/name": "NaN"}, {"price": 19.9, "name": "NaN"}),
+            (str | float, {"x": "1.10"}, 1.1),
+            (dict[str, bool], {"x/beta": "true", "x/beta/owner": "me", "x/beta/eu": "0"}, {"beta": 1, "beta/eu": 0}),
+            (dict[int, str], {"x/1": "a", "x/1/note": "b"}, {1: "a"}),
+            (dict[int, str], {"x/1": "a", "x/01": "a"}, {1: "a"}),
+            (dict[str, int], {"x": "null", "x/a": "1"}, {"a": 1}),
+            (list[str], {"x/0": "a", "x/2": "b"}, ["a", "b"]),
+            (list[int], {"x": "[1, 2, 3]", "x/1": "9"}, [1, 9, 3]),
+            (list[int], {"x/note": "a", "x": "[1]"}, [1]),
+            (list[int], {"x/0": "1", "x": "[1]"}, [1]),
+            (Database, {"x/host": "h", "x": '{"host": "h", "pool_size": 1}'}, Database("h", 1)),
+            (int, {"x": "1", "X": "1\n"}, 1),
+            (int, {"x": "1", "X/note": "a"}, 1),
+            (int | None, {"x": "", "x/note": "a"}, None),
+            (Database, {"x": '{"host": "h", "pool-size": 1}', "x/POOL_SIZE": "2"}, Database("h", 2)),
         ]:
-            stored = {name.encode(): value.encode() for name, value in values.items()} | {b"y/404": b"a"}
-            model = pydantic.create_model("Two", x=(annotation, ...), y=(Any, ...))
-            for kind in make_dataclass("Two", [("x", annotation), ("y", Any)]), model:
-                root = SettingNode.of(b"", stored, {name: revision for revision, name in enumerate(stored, 1)})
-                found = settings_reader(kind)(root)
-                self.assertEqual((found.x, found.y, list(root.findings.warnings)), (expected, {"404": "a"}, [key]))
+            for kind in classes_with(annotation):
+                self.assertEqual(read(kind, values).x, expected, (kind, values))
 
-    def test_error_names_only_the_invalid_key(self):
-        for kind in classes_with(dict[str, int]):
-            for valid in {"x/a": "1", "x/a/note": "text"}, {"x/text/html": "1"}:
-                self.assertEqual(list(self.problems(kind, valid | {"x/typo": "one"})), ["s/x/typo"])
-
-    def test_ambiguous_union_tries_its_other_types(self):
-        kind = make_dataclass("Two", [("x", list[int] | dict[str, list]), ("y", str | int)])
-        self.assertEqual(read(kind, {"x/0": "1", "x//a": "[]", "y": "80"}), kind([1], 80))
+    def test_keys_that_would_lose_a_value(self):
+        """The keys are written in this order. The error names only the one in the last column."""
+        for annotation, values, key in [
+            (dict[str, int], {"x/": "note", "x/a": "1"}, "x/"),
+            (dict[str, int], {"x/api": "1", "x/api/search": "2O"}, "x/api/search"),
+            (dict[str, int], {"x/text/html": "1", "x/typo": "one"}, "x/typo"),
+            (dict[str, bool], {"x/beta": "true", "x/beta/owner": "me", "x/new/eu": "ture"}, "x/new/eu"),
+            (dict[int, str], {"x/1": "a", "x/01": "b"}, "x/1"),
+            (dict[int, str], {"x": '{"1": "a", "01": "b"}'}, "x"),
+            (dict[str, int], {"x/a": "1", "x": '{"a": 2, "b": 2}'}, "x"),
+            (dict[str, Any], {"x/beta": "true", "x/beta/owner": "me"}, "x/beta"),
+            (Any, {"x/0": "a", "x/2": "b"}, "x"),
+            (Any, {"x//api": "a"}, "x//api"),
+            (Any, {"x/a": "1", "x": '{"b": 2}'}, "x"),
+            (Any, {"x": "[1]", "x/a": "2"}, "x"),
+            (list[int], {"x/0": "1", "x": "[2]"}, "x"),
+            (list[int], {"x/0": "1", "x//0": "2"}, "x/0"),
+            (list[int] | str, {"x": "a", "x/0": "1"}, "x"),
+            (tuple[int, int], {"x/0": "1", "x/2": "2"}, "x"),
+            (int, {"x": "1", "X": "2"}, "X"),
+            (int, {"X": "2", "x": "1"}, "X"),
+            (Database, {"x/host": "a", "X/pool_size": "1"}, "X"),
+            (Database, {"x/host": "a", "x//host": "b"}, "x/host"),
+            (Database | dict[str, str], {"x": '{"host": "a", "HOST": "b"}'}, "x"),
+        ]:
+            for kind in classes_with(annotation):
+                self.assertEqual(list(self.problems(kind, values)), [f"s/{key}"], (kind, values))
 
     def test_all_problems(self):
         """The error has every invalid key as it is spelled in the cluster."""
