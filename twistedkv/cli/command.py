@@ -18,6 +18,7 @@ from click.shell_completion import CompletionItem
 from twistedkv.cli.options import FORMATS, GLOBAL_OPTIONS, GlobalSettings
 
 PROGRAM_NAMES: Final = ("twistedkvctl", "tkv")
+COMPLETE_VARIABLE: Final = "_TWISTEDKVCTL_COMPLETE"  # A completion script sets it to the name of its shell.
 
 _AFTER_DASHES: Final = "twistedkv.after_dashes"
 # These are not dashes in Unicode: minus signs, the hyphen bullet, a line, and what a Japanese keyboard types for "-".
@@ -314,11 +315,6 @@ def _filled(items: Sequence[str], width: int) -> list[str]:
         else:
             lines.append(item)
     return lines
-
-
-def complete_variable(name: str) -> str:
-    """The environment variable with which a shell requests completions from the program ``name``."""
-    return f"_{name}_COMPLETE".upper()
 
 
 def prepare_long_run(*modules: str, draws: bool = False) -> None:

@@ -11,7 +11,7 @@ from typing import Final, NoReturn
 import click
 
 import twistedkv
-from twistedkv.cli.command import PROGRAM_NAMES, LazyCommand, LazyGroup, complete_variable
+from twistedkv.cli.command import COMPLETE_VARIABLE, PROGRAM_NAMES, LazyCommand, LazyGroup
 from twistedkv.cli.failures import CommandError, ExitStatus, SignalError, file_error, hint
 from twistedkv.cli.options import GLOBAL_OPTIONS, GlobalSettings
 from twistedkv.errors import AuthFailedError, KVError, PermissionDeniedError
@@ -219,9 +219,10 @@ def run(arguments: Sequence[str] | None = None) -> None:
 
 def _invoke(name: str, arguments: Sequence[str], settings: GlobalSettings) -> int:
     """Run a command and return its status. Unlike click's ``main``, this lets a BrokenPipeError through."""
-    for variable in map(complete_variable, PROGRAM_NAMES):
-        if os.environ.get(variable):
-            main.main(prog_name=name, complete_var=variable)  # This prints completions for the shell, and exits.
+    if shell := os.environ.get(COMPLETE_VARIABLE):
+        from twistedkv.cli.completion import print_candidates  # seldom needed
+
+        return print_candidates(main, shell)
     try:
         with main.make_context(name, list(arguments), obj=settings) as context:
             return main.invoke(context) or ExitStatus.OK

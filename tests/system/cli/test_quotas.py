@@ -17,9 +17,9 @@ class QuotaTests(CommandCase):
             self.tkv(*command.split())
 
     def completed(self, line: str) -> list[str]:
-        variables = {"COMP_WORDS": f"tkv {line}", "COMP_CWORD": str(line.count(" ") + 1)}
-        output = self.run_command(_TWISTEDKVCTL_COMPLETE="bash_complete", **variables).stdout
-        return [each.partition(",")[2] for each in output.split()]
+        return self.run_command(
+            _TWISTEDKVCTL_COMPLETE="bash", COMP_TEXT=f"tkv {line}", COMP_TAIL=line.split(" ")[-1]
+        ).stdout.split()
 
     def test_refusals_have_a_hint_and_an_exit_status(self) -> None:
         """Each refusal by a quota has a hint, and the exit status that the manual gives.
