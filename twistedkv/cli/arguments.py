@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from functools import wraps
 from typing import Any, Final
 
@@ -13,6 +12,9 @@ from twistedkv.cli.options import ANY_PATH
 
 prefix_option: Final = click.option("--prefix", is_flag=True, help="Select all keys that start with KEY.")
 from_key_option: Final = click.option("--from-key", is_flag=True, help="Select KEY and all keys after it.")
+partial_name_option: Final = click.option(
+    "--partial-name", is_flag=True, help="Accept a prefix that ends within a name, such as shop for shop/ and shop-eu/."
+)
 prev_kv_option: Final = click.option("--prev-kv", is_flag=True, help="Also print the previous key and value.")
 revision_option: Final = click.option(
     "--rev", "revision", type=int, default=0, metavar="REVISION", help="Read the data as of this revision."
@@ -41,9 +43,9 @@ ignored_timeout_option: Final = click.option(
     help="Ignored; the command fails immediately if a file is in use.",
 )
 ignored_arguments: Final = click.argument(
-    "arguments", nargs=-1, metavar="", expose_value=False, callback=lambda _, __, words: warn_of_ignored(words or ())
+    "arguments", nargs=-1, metavar="", expose_value=False, callback=lambda _, __, words: refuse_extra(words or ())
 )
-"""For a command that accepts any arguments and ignores them, as some of etcdctl's do."""
+"""Refuses the arguments that some commands of etcdctl ignore."""
 
 # Arguments with these metavars are paths. An SQLite URL contains a path, too.
 _WITH_PATHS: Final = ("FILE", "LOCATION", "URL", "FROM TO")
@@ -87,18 +89,10 @@ def exact_arguments(
     return decorate
 
 
-def warn_of_ignored(words: Sequence[str], after: str = "") -> None:
-    """Warn of extra arguments, which etcdctl ignores, too. They are not shown, because they may be part of a secret.
-
-    Args:
-        after: the name of the last argument that is used, if there is one.
-    """
-    if words and not click.get_current_context().resilient_parsing:  # Otherwise the shell is completing a word.
-        from twistedkv.text.plurals import counted  # seldom needed
-
-        advice = f" after {after}; put quotes around text with spaces" if after else "; this command takes only options"
-        with suppress(OSError):
-            click.echo(f"Warning: ignoring {counted(len(words), 'argument')}{advice}", err=True)
+def refuse_extra(words: Sequence[str], advice: str = "this command takes only options") -> None:
+    """Refuse extra arguments, which etcdctl ignores. They are not shown, because they may be part of a secret."""
+    if words:
+        raise CommandError("too many arguments", ExitStatus.BAD_ARGUMENTS, advice)
 
 
 def parse_hex_id(text: str) -> int:

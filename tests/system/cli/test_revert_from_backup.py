@@ -87,6 +87,18 @@ class RevertFromBackupTests(ServerCase):
         self.assertEqual(self.tkv("get", "--prefix", "shop/", ann), f"shop/a\n{SECRET}\nshop/b\nold\nshop/lock\nx\n")
         self.check_signals([*folder, root, self.key])
 
+    def test_time_after_the_last_saved_change(self):
+        """Without a preview, a key is not reverted to an older value than it had at that time."""
+        self.tkv("put", "a", "old")
+        snapshot = str(self.directory / "old.db")
+        self.tkv("snapshot", "save", snapshot, self.key)
+        self.tkv("put", "a", "new")
+        command = ("revert", "a", f"--from-backup={snapshot}", self.key, "--yes")
+        self.assertIn("--to=2", self.tkv(*command, "--to=now", status=1))
+        self.assertEqual(self.tkv("get", "a"), "a\nnew\n")
+        self.tkv(*command, "--to=2")
+        self.assertEqual(self.tkv("get", "a"), "a\nold\n")
+
     def check_signals(self, command):
         """Interrupt the replay while it waits for a segment, which is a pipe."""
         copy = shutil.copytree(self.backups, self.directory / "copy")

@@ -3,6 +3,7 @@
 import io
 import json
 import locale
+import os
 import shlex
 import sys
 import unicodedata
@@ -160,19 +161,18 @@ class InputTests(LocaleCase):
         self.assertIn("U+3000", self.txn("\ndel 用户/张三\u3000经理\n\n\n").stderr)
         self.assertEqual(set(self.data()), {"用户/李四"})
 
-    def test_ignored_text_gets_a_warning(self) -> None:
-        """These inputs have the result that they have with etcdctl."""
+    def test_text_that_etcdctl_ignores_is_refused(self) -> None:
         for text in (
             *(f'mod("a") = "0"{rest}\n\nput a 1\n\n\n' for rest in (";", " &&", " AND", " # new", "; // new")),
             '\nput a "1\n\n\n',
             "\nput a 1\xa0\n\n\n",
             "\nput a 1\n\n\nput b 2\n\n",
         ):
-            self.assertEqual(len(self.txn(text).stderr.splitlines()), 1, text)
-            self.assertEqual(self.take(), {b"a": b"1"})
+            self.assertEqual(self.refusal("txn", stdin=io.BytesIO(text.encode())).status, 3, text)
+            self.assertEqual(self.take(), {})
 
     def test_files_as_editors_save_them_get_no_warning(self) -> None:
-        text = '\ufeffmod("a")\xa0= "0"\r\n\u3000\r\n\xa0\xa0put a "1\u3000"\r\n\r\n\r\n\r\n'
+        text = '\ufeffmod("a")\xa0= "0"\r\n\u3000\r\n\xa0\xa0put a "1\u3000"\xa0\r\n\r\n\r\n\r\n'
         self.assertEqual((self.txn(text).stderr, self.take()), ("", {b"a": "1\u3000".encode()}))
 
     def test_password_is_the_whole_line(self) -> None:
@@ -189,9 +189,16 @@ class InputLinesTests(SynchronousTestCase):
         """A line may arrive in pieces, and a pipe may stay open after the last one."""
         chunks = [b"a\nb\xe5", b"\xbc", b"\x80\n\n"]
 
+        idle, writer = os.pipe()
+        for descriptor in (idle, writer):
+            self.addCleanup(os.close, descriptor)
+
         class Pipe:
             def read1(self) -> bytes:
                 return chunks.pop(0)
+
+            def fileno(self) -> int:
+                return idle
 
         self.patch(sys, "getfilesystemencoding", lambda: "utf-8")
         lines = InputLines(Pipe())

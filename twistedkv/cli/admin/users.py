@@ -10,12 +10,12 @@ import click
 
 from twistedkv.admin.users.invitations import valid_for
 from twistedkv.cli.admin.invitations import invite_user, new_user, prefixes_option, services_option
-from twistedkv.cli.arguments import exact_arguments, from_key_option, prefix_option, warn_of_ignored
+from twistedkv.cli.arguments import exact_arguments, from_key_option, partial_name_option, prefix_option, refuse_extra
 from twistedkv.cli.command import Group
 from twistedkv.cli.connections.target import password_in
 from twistedkv.cli.encoding import permission_bytes, typed_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
-from twistedkv.cli.kv.prefixes import warn_of_later_keys
+from twistedkv.cli.kv.prefixes import refuse_partial_name
 from twistedkv.cli.output import Fields, Line, UnquotedText, header_fields, quoted, show, show_confirmation, write_lines
 from twistedkv.cli.session import ask, connected, run_connected
 from twistedkv.client import methods
@@ -314,11 +314,12 @@ def list_roles() -> None:
 @click.argument("arguments", nargs=-1, metavar="ROLE read|write|readwrite KEY [END]")
 @prefix_option
 @from_key_option
-def grant_permission(arguments: tuple[str, ...], prefix: bool, from_key: bool) -> None:
+@partial_name_option
+def grant_permission(arguments: tuple[str, ...], prefix: bool, from_key: bool, partial_name: bool) -> None:
     """Grant a permission for KEY, or the range from KEY up to but not including END.
 
     It replaces the role's permission for the same keys. Permissions add up, so the command fails for read or write if
-    the role has readwrite for a wider range.
+    the role has readwrite for a wider range. A prefix that ends with a letter or digit requires --partial-name.
     """
     from twistedkv.admin.users import roles  # slow to import
 
@@ -333,10 +334,10 @@ def grant_permission(arguments: tuple[str, ...], prefix: bool, from_key: bool) -
     except ValueError:
         raise CommandError(f"invalid permission type: {kind}", ExitStatus.BAD_ARGUMENTS) from None
     permission.key, permission.range_end = _permission_range(keys, prefix, from_key)
+    if prefix and not partial_name:
+        refuse_partial_name(permission.key)
     request = pb.AuthRoleGrantPermissionRequest(name=name, perm=permission)
     show_confirmation(run_connected(lambda channel: roles.grant_permission(channel, request)), f"Role {name} updated")
-    if prefix:
-        warn_of_later_keys(permission.key)
 
 
 @role.command("revoke-permission", example="role revoke-permission reader /config/ --prefix")
@@ -398,12 +399,12 @@ def _permission_range(keys: Sequence[str], prefix: bool, from_key: bool) -> tupl
         raise CommandError("--from-key and --prefix flags are mutually exclusive", ExitStatus.BAD_ARGUMENTS)
     key = permission_bytes(keys[0])
     if not key:  # Empty keys are invalid, so permissions for all keys start at the first valid key.
-        warn_of_ignored(keys[1:], "an empty KEY")
+        refuse_extra(keys[1:], 'an empty KEY takes no END; for all keys, write "" --prefix')
         return b"\0", FROM_KEY if prefix or from_key else b""
     if len(keys) == 1:
         return key, prefix_end(key) if prefix else FROM_KEY if from_key else b""
     for name, given in (("--prefix", prefix), ("--from-key", from_key)):
         if given:
             raise CommandError(f"unexpected endkey argument with {name} flag", ExitStatus.BAD_ARGUMENTS)
-    warn_of_ignored(keys[2:], "END")
+    refuse_extra(keys[2:], "run the command once for each key or range, and put quotes around a key with spaces")
     return key, permission_bytes(keys[1])

@@ -2,13 +2,14 @@
 
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import click
 
 from twistedkv.cli.admin.restorepoints import series_option
-from twistedkv.cli.arguments import key_options, prefix_option
+from twistedkv.cli.arguments import key_options, partial_name_option, prefix_option
 from twistedkv.cli.command import Command
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.encoding import key_bytes
@@ -30,14 +31,14 @@ from twistedkv.cli.keyspace.revisions import (
     parse_point,
     resolve_point,
 )
-from twistedkv.cli.kv.prefixes import check_prefix
+from twistedkv.cli.kv.prefixes import refuse_other_folders
 from twistedkv.cli.memberoptions import KEY_OPTIONS, member_options
 from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.session import connected
 from twistedkv.client import methods
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
-from twistedkv.errors import CompactedError, EmptyKeyError
+from twistedkv.errors import CompactedError, EmptyKeyError, KVError
 from twistedkv.keyspace.plans.kinds import EVERYTHING, ONLY_THE_KEY, plan_revert, plan_revert_to_saved
 from twistedkv.keyspace.plans.plan import Plan
 from twistedkv.keyspace.plans.planner import Planner
@@ -58,6 +59,7 @@ _BACKUPS: Final = "to read older values from the backups, add --from-backup with
 @click.command(cls=Command)
 @click.argument("key", shell_complete=complete_key)
 @prefix_option
+@partial_name_option
 @click.option("--to", required=True, metavar="TIME|REVISION", help="Time or revision whose values to restore.")
 @click.option("--until", metavar="TIME|REVISION", help="Keep the changes that were made after this time or revision.")
 @click.option(
@@ -85,6 +87,7 @@ async def revert(
     /,
     key: str,
     prefix: bool,
+    partial_name: bool,
     to: str,
     until: str | None,
     from_backup: str | None,
@@ -134,6 +137,7 @@ async def revert(
         dry_run=dry_run,
         with_leases=with_leases,
         live_leases=live_leases,
+        partial_name=partial_name,
         show_all=show_all or not sys.stdout.isatty(),  # A pager or a script gets the whole list.
         show_secrets=show_secrets,
     )
@@ -157,11 +161,11 @@ async def _revert(
     if until is not None and last < max(revision, 1):
         raise CommandError("--until must not be earlier than --to", ExitStatus.BAD_ARGUMENTS)
     _check_not_empty(revision, point)
-    if is_prefix:
-        await check_prefix(channel, key, (0, revision))
 
     async def make_plan(planner: Planner) -> Plan:
         try:
+            if is_prefix and not flags.partial_name:
+                await refuse_other_folders(channel, key, (0, revision))
             return await plan_revert(planner, key, revision, EVERYTHING if is_prefix else ONLY_THE_KEY, until=last)
         except CompactedError:
             raise await compaction_error(channel, *_range_of(key, is_prefix)) from None
@@ -188,11 +192,22 @@ async def _revert_from_backup(
         location, point, key, is_prefix=is_prefix, cluster_id=header.cluster_id, series=series, keys=keys
     )
     _check_not_empty(saved.state.revision, point)
-    if is_prefix:
-        await check_prefix(channel, key, others=(row.key for row in saved.rows))
+    if saved.state.warnings and not flags.has_preview:
+        await _check_state(channel, point, saved.state)
+    if is_prefix and not flags.partial_name:
+        await refuse_other_folders(channel, key, others=(row.key for row in saved.rows))
     messages = _RevertMessages(channel, saved.state.revision, is_prefix, saved.state)
     review = PlanReview(messages, flags, spills=False)  # Decrypted values must not reach the disk.
     return await review.run(channel, partial(plan_revert_to_saved, saved=saved, is_prefix=is_prefix))
+
+
+async def _check_state(channel: Channel, point: Point, state: SavedState) -> None:
+    """Refuse a state of which the backup is not sure, unless the cluster has the same revision for that time."""
+    with suppress(CommandError, KVError):
+        if await resolve_point(channel, point) == state.revision:
+            return
+    hint = f"check the preview without --yes, or name that state with --to={state.revision}"
+    raise CommandError(f"{state} of the backup may not be the state at that time", hint=hint)
 
 
 def _check_not_empty(revision: int, point: Point) -> None:

@@ -63,6 +63,7 @@ class ReviewFlags:
     dry_run: bool = False
     with_leases: bool | None = None
     live_leases: bool = False
+    partial_name: bool = False
     show_all: bool = False
     show_secrets: bool = False
     can_ask: bool = True

@@ -11,7 +11,7 @@ from typing import Any, BinaryIO, Final, cast
 
 import click
 
-from twistedkv.cli.arguments import revision_option
+from twistedkv.cli.arguments import partial_name_option, revision_option
 from twistedkv.cli.command import Command
 from twistedkv.cli.encoding import key_bytes, readable, typed_text
 from twistedkv.cli.failures import CommandError, ExitStatus
@@ -28,7 +28,7 @@ from twistedkv.cli.keyspace.review import (
 )
 from twistedkv.cli.keyspace.revisions import parse_past_time, resolve_point
 from twistedkv.cli.keyspace.scan import RangeScan
-from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_overlap
+from twistedkv.cli.kv.prefixes import refuse_joined_names, refuse_partial_name, warn_of_overlap
 from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import progress, prompting
@@ -113,7 +113,7 @@ async def _write_all(
     return count, leased, scan.revision
 
 
-async def _batches(source: ImportSource, path: Path) -> AsyncIterator[Sequence[KeyValue]]:
+async def _batches(source: ImportSource, path: Path, is_partial: bool) -> AsyncIterator[Sequence[KeyValue]]:
     """The keys to import. ``path`` is the file, or a copy of it."""
     overlap = PrefixOverlap(source.old)
     with open(path, "rb", buffering=CHUNK) as file:
@@ -123,10 +123,15 @@ async def _batches(source: ImportSource, path: Path) -> AsyncIterator[Sequence[K
                 batch = list(islice(records, _BATCH_KEYS))
             if not batch:
                 break
-            renamed = (pair.key for pair in batch if not pair.key.startswith(ATTRIBUTES))
-            overlap.add(source.old + key.removeprefix(source.new) for key in renamed)
+            if not is_partial:
+                for rest in (
+                    pair.key.removeprefix(source.new) for pair in batch if not pair.key.startswith(ATTRIBUTES)
+                ):
+                    refuse_joined_names(source.old, source.new, rest)
+                    overlap.add([source.old + rest])
             yield batch
-    warn_of_overlap(overlap)
+    if overlap.unintended is not None:
+        refuse_partial_name(source.old, overlap.unintended)
 
 
 class _ImportMessages(ReviewMessages):
@@ -165,6 +170,7 @@ class _ImportMessages(ReviewMessages):
 @dry_run_option
 @click.option("--from", "old", default="", metavar="PREFIX", help="Import only keys that start with this prefix.")
 @click.option("--to", "new", metavar="PREFIX", help="Replace the prefix of --from with this prefix, or add it.")
+@partial_name_option
 @click.option("--prune", is_flag=True, help="Delete the keys below --to or --from that are not in the file.")
 @click.option(
     "--with-leases/--without-leases",
@@ -181,7 +187,7 @@ class _ImportMessages(ReviewMessages):
 @show_all_option
 @show_secrets_option
 def import_(
-    file: str, old: str, new: str | None, prune: bool, nested: str | None, encoding: str | None = None, **flags: Any
+    file: str, old: str, new: str | None, prune: bool, nested: str | None, encoding: str | None, **flags: Any
 ) -> ExitStatus:
     """Import keys from a JSON, YAML, TOML, INI or .env file.
 
@@ -227,14 +233,14 @@ def import_(
     if prune and not scope.prefix:
         hint = "name it with its final slash, as in --to=shop/, or as in --from=shop/ if the file's keys begin with it"
         raise CommandError("--prune needs the folder whose other keys it may delete", ExitStatus.BAD_ARGUMENTS, hint)
-    warn_of_joined_names(source.old, source.new)
     review = PlanReview(_ImportMessages(source, scope.prefix), ReviewFlags(can_ask=file != STREAM, **flags))
 
     async def work(channel: Channel) -> ExitStatus:
         with ExitStack() as stack:
             with prompting():  # A pipe may be slow.
                 path = stack.enter_context(seekable_input(file))
-            return await review.run(channel, lambda planner: plan_import(planner, _batches(source, path), scope))
+            batches = _batches(source, path, review.flags.partial_name)
+            return await review.run(channel, lambda planner: plan_import(planner, batches, scope))
 
     try:
         return run_connected(work)

@@ -1,11 +1,9 @@
 """``put``, ``get``, ``del`` and ``compaction``."""
 
-import signal
 import sys
-import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 from google.protobuf.message import Message
@@ -14,15 +12,16 @@ from twistedkv.cli.arguments import (
     consistency_option,
     exact_arguments,
     from_key_option,
+    partial_name_option,
     prefix_option,
     prev_kv_option,
+    refuse_extra,
     revision_option,
-    warn_of_ignored,
 )
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.encoding import key_bytes, typed_bytes
-from twistedkv.cli.failures import CommandError, ExitStatus, SignalError, as_command_error, with_lease_id_hint
+from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error, with_lease_id_hint
 from twistedkv.cli.options import complete_words
 from twistedkv.cli.output import show_response
 from twistedkv.cli.session import ask, ask_first_server, run_connected
@@ -32,7 +31,7 @@ from twistedkv.errors import Code, CompactedError, KVError, RateLimitedError
 from twistedkv.gocompat.durations import parse_whole_seconds
 from twistedkv.gocompat.words import parse_int
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.keys import FROM_KEY, prefix_end, prefix_range
+from twistedkv.pb.keys import FROM_KEY, prefix_range
 from twistedkv.pb.methods import Method
 
 if TYPE_CHECKING:  # slow to import
@@ -47,7 +46,6 @@ _SORT_TARGETS: Final = {
     "VALUE": pb.RangeRequest.VALUE,
     "VERSION": pb.RangeRequest.VERSION,
 }
-_DELETE_DELAY_S: Final = 2.0
 
 
 @click.command(cls=Command)
@@ -62,7 +60,7 @@ def put(
 ) -> None:
     """Put a key. Without VALUE, read the value from standard input.
 
-    Write "--" before a value that starts with a dash.
+    Put quotes around a value with spaces. Write "--" before a value that starts with a dash.
 
     \b
     Examples:
@@ -160,11 +158,13 @@ def get(
 @prefix_option
 @from_key_option
 @prev_kv_option
-@click.option("--range", "confirmed", is_flag=True, help="Delete a range without the two-second safety delay.")
-def delete(arguments: tuple[str, ...], prefix: bool, from_key: bool, prev_kv: bool, confirmed: bool) -> None:
+@click.option("--range", "is_range", is_flag=True, help="Delete all keys from KEY up to RANGE_END.")
+@partial_name_option
+def delete(partial_name: bool, **selection: Any) -> None:
     """Delete a key or a range of keys.
 
-    A range starts at KEY and ends before RANGE_END.
+    A range requires --range, starts at KEY and ends before RANGE_END. A prefix such as shop is refused if it also
+    selects keys such as shop-eu/a; write shop/, or add --partial-name.
 
     \b
     Examples:
@@ -172,19 +172,9 @@ def delete(arguments: tuple[str, ...], prefix: bool, from_key: bool, prev_kv: bo
       tkv del --prefix services/
       tkv del --range a c
     """
-    request = delete_request(arguments, prefix, from_key, prev_kv)
-
-    if len(arguments) > 1 and not confirmed:
-        message = (
-            f'Warning: all keys from "{arguments[0]}" up to "{arguments[1]}" will be deleted in 2 seconds. '
-            "Press Ctrl-C to cancel. Use --range to skip this delay."
-        )
-        click.echo(message, err=True)
-        try:
-            time.sleep(_DELETE_DELAY_S)  # noqa: TID251 - only the user can end it early
-        except KeyboardInterrupt:
-            raise SignalError(signal.SIGINT) from None
-    show_response(ask_deleting(methods.DELETE_RANGE, request, [request]))
+    request = delete_request(**selection)
+    prefixes = [request.key] if selection["prefix"] and not partial_name else []
+    show_response(ask_deleting(methods.DELETE_RANGE, request, prefixes))
 
 
 @click.command(cls=Command, example="compaction 1000")
@@ -205,18 +195,15 @@ def _may_lack_slash(prefix: bytes) -> bool:
     return may_lack_slash(prefix)
 
 
-def ask_deleting[Q: Message, R: Message](
-    method: Method[Q, R], request: Q, deletions: Iterable[pb.DeleteRangeRequest]
-) -> R:
-    """Make a call that has these deletions. Warn first about each prefix that selects more than was probably meant."""
-    prefixes = [op.key for op in deletions if op.range_end == prefix_end(op.key) and _may_lack_slash(op.key)]
-    if not prefixes:
+def ask_deleting[Q: Message, R: Message](method: Method[Q, R], request: Q, prefixes: Sequence[bytes]) -> R:
+    """Make a call that deletes these prefixes, unless one of them selects keys outside its folder."""
+    if not any(map(_may_lack_slash, prefixes)):
         return ask(method, request)
-    from twistedkv.cli.kv.prefixes import check_prefix
+    from twistedkv.cli.kv.prefixes import refuse_other_folders
 
     async def check_and_ask(channel: Channel) -> R:
         for prefix in dict.fromkeys(prefixes):
-            await check_prefix(channel, prefix)
+            await refuse_other_folders(channel, prefix)
         return await channel.unary(method, request)
 
     return run_connected(check_and_ask)
@@ -234,7 +221,7 @@ def put_request(
         if len(arguments) > 1:
             raise CommandError("put command needs only 1 argument when 'ignore-value' is set", ExitStatus.BAD_ARGUMENTS)
     elif len(arguments) > 1:
-        warn_of_ignored(arguments[2:], "VALUE")
+        refuse_extra(arguments[2:], 'put quotes around text with spaces, as in `put KEY "two words"`')
         value = typed_bytes(arguments[1])
     elif not (value := sys.stdin.buffer.read()):
         raise CommandError(usage, ExitStatus.BAD_ARGUMENTS)
@@ -301,13 +288,16 @@ def range_request(
 
 
 def delete_request(
-    arguments: Sequence[str], prefix: bool, from_key: bool, prev_kv: bool, confirmed: bool = True
+    arguments: Sequence[str], prefix: bool, from_key: bool, prev_kv: bool, is_range: bool, **checks: object
 ) -> pb.DeleteRangeRequest:
     """The request for the arguments and options of ``del``."""
     if not 1 <= len(arguments) <= 2:
         usage = "del command needs one argument as key and an optional argument as range_end"
         raise CommandError(usage, ExitStatus.BAD_ARGUMENTS)
     key, range_end = _key_range(arguments, prefix, from_key)
+    if len(arguments) > 1 and not is_range:
+        hint = "use one `del KEY` for each key, in quotes if it has spaces; `del --range KEY RANGE_END` deletes a range"
+        raise CommandError("del with two keys requires --range", ExitStatus.BAD_ARGUMENTS, hint)
     return pb.DeleteRangeRequest(key=key, range_end=range_end, prev_kv=prev_kv)
 
 
@@ -320,7 +310,7 @@ def _key_range(arguments: Sequence[str], prefix: bool, from_key: bool) -> tuple[
         if prefix or from_key:
             text = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set"
             raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
-        warn_of_ignored(arguments[2:], "RANGE_END")
+        refuse_extra(arguments[2:], "use one `get KEY` for each key, in quotes if it has spaces")
         return key, key_bytes(arguments[1])
     if prefix:
         return prefix_range(key)
@@ -337,12 +327,12 @@ async def _get(
 ) -> pb.RangeResponse:
     """Get a range, as of a time unless that is None. Warn if ``prefix`` seems to lack its slash."""
     from twistedkv.cli.keyspace.revisions import compaction_error, parse_past_time, resolve_point  # imports Twisted
-    from twistedkv.cli.kv.prefixes import check_prefix
+    from twistedkv.cli.kv.prefixes import find_overlap, warn_of_overlap
 
     if at is not None:
         request.revision = await resolve_point(channel, parse_past_time(at, "; for a revision, use --rev"))
-    await check_prefix(channel, prefix, (request.revision,))
     try:
+        warn_of_overlap(await find_overlap(channel, prefix, (request.revision,)))
         return await (_get_stream(channel, request) if stream else channel.unary(methods.RANGE, request))
     except CompactedError:
         raise await compaction_error(channel, request.key, request.range_end) from None

@@ -2,12 +2,15 @@
 
 import io
 import re
+import select
 import string
+from contextlib import suppress
 from typing import Any, Final
 
 import click
 
 from twistedkv.cli.encoding import locale_encoding, typed_text
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.gocompat.words import from_unclosed_quote, split_words
 
 _OTHER_SPACE: Final = re.compile(r"(?![\0-\x7f])\s")
@@ -36,17 +39,27 @@ class InputLines:
 
     def has_more(self) -> bool:
         """Whether other text than white space has arrived, and has not been read."""
-        return bool(self._arrived.getvalue()[self._arrived.tell() :].strip())
+        rest = self._arrived.read()
+        with suppress(OSError):  # On Windows, select() accepts only sockets.
+            while not rest.strip() and select.select([self._stream], [], [], 0)[0]:
+                if not (rest := self._stream.read1()):
+                    break
+        self._arrived = io.BytesIO(rest)
+        return bool(rest.strip())
 
 
 def trimmed(line: str) -> str:
-    """A line without the white space at its ends. Like etcdctl, know other spaces than ASCII's only in UTF-8."""
+    """A line without the white space at its ends. Like etcdctl, know other spaces than ASCII's only in UTF-8.
+
+    Such a space is refused after a word without quotes, because it would be a part of that word anywhere else.
+    """
     line = line.strip(string.whitespace)
     if locale_encoding() != "utf-8":
         return line
     text = line.strip(string.whitespace + "".join(_OTHER_SPACE.findall(line)))
-    if text and _OTHER_SPACE.match(line[-1]):
-        click.echo(f"Warning: ignoring the space U+{ord(line[-1]):04X} at the end of a line; quotes keep it", err=True)
+    if text and text[-1] not in "'\"" and (space := _OTHER_SPACE.match(line.partition(text)[2])):
+        hint = "remove it, or put the word in quotes"
+        raise CommandError(f"a line ends with the space U+{ord(space[0]):04X}", ExitStatus.INVALID_INPUT, hint)
     return text
 
 
@@ -59,13 +72,11 @@ def typed_words(line: str) -> list[str]:
     """Split a line as :func:`split_words` does, and warn where the words are not what they seem to be.
 
     Raises:
-        ValueError: there is an invalid escape, or a quote that is not closed would have joined words.
+        ValueError: there is an invalid escape, or a quote is not closed.
     """
     words = split_words(line)
     if rest := from_unclosed_quote(line):
-        if len(split_words(rest)) > 1:
-            raise ValueError(f"the quote {rest[0]} is not closed")
-        click.echo(f"Warning: ignoring the quote {rest[0]}, which is not closed", err=True)
+        raise ValueError(f"the quote {rest[0]} is not closed")
     if (space := _OTHER_SPACE.search(line)) and len(split_words(_OTHER_SPACE.sub(" x", line))) > len(words):
         advice = "put the word in quotes, or separate words with ordinary spaces"
         click.echo(f"Warning: the space U+{ord(space[0]):04X} is a part of its word; {advice}", err=True)

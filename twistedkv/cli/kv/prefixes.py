@@ -1,15 +1,16 @@
-"""Warnings about a prefix that lacks its final slash. They go to standard error, so the output stays etcdctl's."""
+"""A prefix that lacks its final slash. A read warns of it, and a change refuses it without ``--partial-name``."""
 
 from collections.abc import Iterable
+from itertools import product
 from typing import TYPE_CHECKING
 
 import click
 
 from twistedkv.cli.encoding import as_utf_8
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.output import quoted
 from twistedkv.client import methods
-from twistedkv.client.transport.retry import is_outage
-from twistedkv.errors import KVError
+from twistedkv.errors import PermissionDeniedError
 from twistedkv.keyspace.prefixes import PrefixOverlap, may_lack_slash, sample_ranges, slash_advice
 from twistedkv.pb import rpc_pb2 as pb
 
@@ -37,27 +38,46 @@ def warn_of_joined_names(old: bytes, new: bytes) -> None:
         click.echo(f"Warning: A key such as {change}. For a folder, write {quoted(new + b'/')}.", err=True)
 
 
-async def check_prefix(
+def refuse_partial_name(prefix: bytes, example: bytes | None = None) -> None:
+    """Refuse a prefix that selects ``example`` outside its folder, or may select such a key later."""
+    if may_lack_slash(prefix):
+        text = f"the prefix {_shown(prefix)} also selects keys such as {_shown(example or prefix + b'-old/a')}"
+        raise CommandError(text, ExitStatus.BAD_ARGUMENTS, _advice(prefix))
+
+
+def refuse_joined_names(old: bytes, new: bytes, rest: bytes = b"db/host") -> None:
+    """Refuse to replace the prefix ``old`` by ``new`` if that leaves no separator before the ``rest`` of a key."""
+    if rest[:1] not in b"/" and may_lack_slash(new) and not may_lack_slash(old):
+        text = f"a key such as {_shown(old + rest)} would become {_shown(new + rest)}"
+        raise CommandError(text, ExitStatus.BAD_ARGUMENTS, _advice(new))
+
+
+async def refuse_other_folders(
     channel: Channel, prefix: bytes, revisions: Iterable[int] = (0,), others: Iterable[bytes] = ()
 ) -> None:
-    """Warn if the prefix selects a key that is probably not meant, at one of these revisions; 0 is the current one.
-
-    Args:
-        others: further keys with the prefix, which the cluster need not have.
-
-    Raises:
-        KVError: the cluster does not answer. A refusal is ignored, because the user may only be allowed to write.
-    """
-    if not may_lack_slash(prefix):
-        return
-    overlap = PrefixOverlap(prefix)
-    overlap.add(others)
+    """Refuse a prefix that selects a key outside its folder, in the cluster or among the keys ``others``."""
     try:
-        for revision in revisions:
-            for start, end in sample_ranges(prefix):
-                request = pb.RangeRequest(key=start, range_end=end, revision=revision, limit=1, keys_only=True)
-                overlap.add(pair.key for pair in (await channel.unary(methods.RANGE, request)).kvs)
-    except KVError as error:
-        if is_outage(error):
-            raise
-    warn_of_overlap(overlap)
+        overlap = await find_overlap(channel, prefix, revisions)
+    except PermissionDeniedError as error:  # The user may be allowed to delete keys that it cannot read.
+        raise CommandError(error.text, hint=f"you may not read all keys with this prefix; {_advice(prefix)}") from None
+    overlap.add(others)
+    if overlap.unintended is not None:
+        refuse_partial_name(prefix, overlap.unintended)
+
+
+async def find_overlap(channel: Channel, prefix: bytes, revisions: Iterable[int]) -> PrefixOverlap:
+    """Sample the keys of a prefix at these revisions; 0 is the current one."""
+    overlap = PrefixOverlap(prefix)
+    if may_lack_slash(prefix):
+        for revision, (start, end) in product(revisions, sample_ranges(prefix)):
+            request = pb.RangeRequest(key=start, range_end=end, revision=revision, limit=1, keys_only=True)
+            overlap.add(pair.key for pair in (await channel.unary(methods.RANGE, request)).kvs)
+    return overlap
+
+
+def _advice(prefix: bytes) -> str:
+    return f"for the folder, write {_shown(prefix + b'/')}; to use the prefix as it is, add --partial-name"
+
+
+def _shown(key: bytes) -> str:
+    return quoted(as_utf_8(key))

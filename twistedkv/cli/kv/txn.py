@@ -3,6 +3,7 @@
 import re
 import sys
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, Final
 
 import click
@@ -20,10 +21,11 @@ from twistedkv.gocompat.words import QUOTED, parse_int, unescape
 from twistedkv.pb import rpc_pb2 as pb
 
 _COMPARE: Final = re.compile(rf"([^(]*)\(\s*(?:({QUOTED})\s*(?:\)\s*(\S+)\s*({QUOTED})?)?)?")
-# What may follow a comparison without changing its meaning.
-_HARMLESS_REST: Final = re.compile(r"(?:[;,]|&&|and)?\s*(?:(?:#|//).*)?", re.IGNORECASE)
 _COMPARE_FORM: Final = 'write each comparison on its own line, as in value("KEY") = "VALUE"; all must be true'
 _PASSWORD_PLACE: Final = "set TWISTEDKVCTL_PASSWORD, or without a terminal, write the password after the transaction"
+_THREE_LISTS: Final = (
+    "write the comparisons, the requests for success and those for failure, with one empty line after each"
+)
 _COMPARE_TARGETS: Final = {  # Each name maps to the comparison's target, and to the field for the expected value.
     **dict.fromkeys(("ver", "version"), (pb.Compare.VERSION, "version")),
     **dict.fromkeys(("c", "create"), (pb.Compare.CREATE, "create_revision")),
@@ -53,7 +55,8 @@ def txn(interactive: bool) -> None:
     Reads three lists from standard input, each ended by an empty line: comparisons, the requests to run if all of them
     are true, and the requests to run otherwise. A comparison is one of value("KEY"), version("KEY"), create("KEY"),
     mod("KEY") (revisions) and lease("KEY"), followed by =, !=, < or > and a quoted value. Requests are put, get and del
-    commands. Without a terminal, a missing password is read from the line after the transaction.
+    commands. Without a terminal, a missing password is read from the line after the transaction. Other text there
+    is an error.
 
     \b
     Example:
@@ -82,18 +85,19 @@ def txn(interactive: bool) -> None:
             click.echo(title)
         return [parse_line(line, parse) for line in _read_list(lines)]
 
+    prefixes: list[bytes] = []
     request = pb.TxnRequest(
         compare=read("compares:", parse_compare),
-        success=read("success requests (get, put, del):", parse_request),
-        failure=read("failure requests (get, put, del):", parse_request),
+        success=read("success requests (get, put, del):", partial(parse_request, on_prefix=prefixes.append)),
+        failure=read("failure requests (get, put, del):", partial(parse_request, on_prefix=prefixes.append)),
     )
     if lacks_password(settings):  # The password may already be in the buffer of ``lines``.
         settings.password = piped_password(lines.read_bytes)
     if lines.has_more():
-        click.echo("Warning: ignoring the input after the third empty line, which ends the transaction", err=True)
-    operations = (*request.success, *request.failure)
-    with with_lease_id_hint(*(f"{each.request_put.lease:x}" for each in operations)):
-        show_response(ask_deleting(methods.TXN, request, [each.request_delete_range for each in operations]))
+        hint = f"{_THREE_LISTS}; {_PASSWORD_PLACE}" if lacks_password(settings) else _THREE_LISTS
+        raise _invalid_input("there is text after the third empty line, which ends the transaction", hint)
+    with with_lease_id_hint(*(f"{each.request_put.lease:x}" for each in (*request.success, *request.failure))):
+        show_response(ask_deleting(methods.TXN, request, prefixes))
 
 
 def parse_compare(line: str) -> pb.Compare:
@@ -106,9 +110,7 @@ def parse_compare(line: str) -> pb.Compare:
         parts = f'{target}({key or quoted("")}) {operator} ""'
         raise _invalid_input(f"malformed comparison: {line}; got {parts}", _COMPARE_FORM)
     if rest := line[match.end() :].strip():
-        if not _HARMLESS_REST.fullmatch(rest):
-            raise _invalid_input(f"malformed comparison: {line} (unexpected {rest})", _COMPARE_FORM)
-        click.echo(f"Warning: ignoring {rest} after a comparison", err=True)
+        raise _invalid_input(f"malformed comparison: {line} (unexpected {rest})", _COMPARE_FORM)
     if target not in _COMPARE_TARGETS:
         raise _invalid_input(f"malformed comparison: {line} (unknown target {target})")
     if operator not in _COMPARE_RESULTS:
@@ -127,8 +129,8 @@ def parse_compare(line: str) -> pb.Compare:
     return compare
 
 
-def parse_request(line: str) -> pb.RequestOp:
-    """Parse a request that is written as a command."""
+def parse_request(line: str, on_prefix: Callable[[bytes], object]) -> pb.RequestOp:
+    """Parse a request that is written as a command. ``on_prefix`` gets the prefix of a deletion that needs a check."""
     try:
         name, *arguments = typed_words(line)
     except ValueError as error:
@@ -143,7 +145,13 @@ def parse_request(line: str) -> pb.RequestOp:
     parser = Command(name, params=params, callback=build)
     try:
         with parser.make_context(name, arguments, parent=click.get_current_context()) as context:
-            return pb.RequestOp(**{field: parser.invoke(context)})
+            given = context.params
+            if name == "put" and len(given["arguments"]) == 1 and not given["ignore_value"]:
+                raise click.UsageError("write put KEY VALUE")  # Otherwise the following input would be the value.
+            request = parser.invoke(context)
+            if name == "del" and given["prefix"] and not given["partial_name"]:
+                on_prefix(request.key)
+            return pb.RequestOp(**{field: request})
     except click.UsageError as error:
         raise _invalid_input(f"invalid txn request: {line} ({error.format_message()})") from None
 

@@ -13,7 +13,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from twistedkv.agent.supervisor import KILL_AFTER_S, Program, reaping_orphans
-from twistedkv.cli.arguments import prefix_option, prev_kv_option, warn_of_ignored
+from twistedkv.cli.arguments import prefix_option, prev_kv_option, refuse_extra
 from twistedkv.cli.command import Command, arguments_after_dashes, current_settings, prepare_long_run
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.encoding import key_bytes
@@ -72,7 +72,7 @@ def watch(arguments: tuple[str, ...], interactive: bool, **options: Any) -> None
       tkv watch --prefix services/ -- ./reload.sh
     """
     if interactive:
-        warn_of_ignored(arguments, "-i")
+        refuse_extra(arguments, 'with -i, write a line such as "watch KEY" to standard input')
         _run_reaping(_watch_interactively)
         return
     request, program, signals_group = parse_watch(arguments, **options)

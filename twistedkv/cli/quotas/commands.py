@@ -9,17 +9,18 @@ import click
 from click.shell_completion import CompletionItem
 
 from twistedkv.admin.quotas import QuotaKind, QuotaSubject, QuotaUsage, merge, quoted_name, read_quotas, set_quota
+from twistedkv.cli.arguments import partial_name_option
 from twistedkv.cli.command import Group, current_settings
 from twistedkv.cli.completion import complete_key, quietly
 from twistedkv.cli.encoding import as_utf_8, key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.kv.prefixes import refuse_partial_name
 from twistedkv.cli.output import show
 from twistedkv.cli.quotas.amounts import NONE, parse_count, parse_rate, parse_size
 from twistedkv.cli.quotas.views import show_notes, show_report, subject_value
 from twistedkv.cli.session import run_connected
 from twistedkv.client import methods
 from twistedkv.errors import QUOTA_NEEDS_LIMIT, KVError, UserEmptyError, UserNotFoundError
-from twistedkv.keyspace.prefixes import may_lack_slash, slash_advice
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, SetQuotaRequest, SetQuotaResponse
@@ -118,15 +119,24 @@ def quota() -> None:
 @_subject_options(complete_key, _complete_user)
 @_limit_options
 @click.option("--warn/--enforce", default=None, help="Only count and log requests over a limit, or reject them.")
-def set_(arguments: Sequence[str], users: Sequence[str], every_user: bool, warn: bool | None, **amounts: Any) -> None:
+@partial_name_option
+def set_(
+    arguments: Sequence[str],
+    users: Sequence[str],
+    every_user: bool,
+    warn: bool | None,
+    partial_name: bool,
+    **amounts: Any,
+) -> None:
     """Set limits of a prefix, of a user, or of every user.
 
     A prefix can have --bytes and --keys, and users can have the other limits. Limits that you do not specify are
     unchanged. An amount such as 100MB, 1.5GiB, 10k or 10,000 sets a limit, 0 allows nothing, and "none" removes the
     limit.
 
-    PREFIX is taken literally, as in `get --prefix`. Users with the role root are exempt from user limits, but not from
-    prefix limits. --bytes counts the current keys and values, without their history.
+    PREFIX is taken literally, and requires --partial-name if it ends with a letter or digit. Users with the role root
+    are exempt from user limits, but not from prefix limits. --bytes counts the current keys and values, without their
+    history.
 
     A user can send a burst of up to one second's worth of requests. Keepalives, lease revocations, logins, unlocking,
     resigning, and deleting a single key that has a lease are never rejected. Deleting a user removes its quota.
@@ -142,6 +152,8 @@ def set_(arguments: Sequence[str], users: Sequence[str], every_user: bool, warn:
     if subject.HasField("prefix") and not subject.prefix:  # A variable in the user's script is probably not set.
         raise _usage_error("the prefix is empty", "the members' option --quota-backend-bytes limits all keys together")
     request = _change_of(subject, amounts, warn)
+    if not partial_name and any(map(request.quota.HasField, PREFIX_LIMITS)):
+        refuse_partial_name(subject.prefix)
 
     async def change(channel: Channel) -> tuple[QuotaSubject | None, list[str], str]:
         from twistedkv.admin.v2 import v2_warning  # slow to import
@@ -324,27 +336,17 @@ def _limit_notes(subject: QuotaSubject) -> Iterator[str]:
 
 
 async def _prefix_notes(channel: Channel, subject: QuotaSubject) -> list[str]:
-    """Return notes that warn if the prefix is probably not the one that the user meant."""
-
-    async def count(prefix: bytes) -> int:
-        start, end = prefix_range(prefix)
-        return (await channel.unary(methods.RANGE, pb.RangeRequest(key=start, range_end=end, count_only=True))).count
-
-    prefix = subject.name
-    keys = int(next(usage.used for usage in subject.usages if usage.name == "keys"))
-    notes = [] if keys else [f"No key starts with {_quoted(prefix)} yet."]
+    """Return a note if the prefix has no keys, and name a similar one that has some."""
+    if next(usage.used for usage in subject.usages if usage.name == "keys"):
+        return []
+    prefix, plain = subject.name, subject.name.rstrip(b"*")
     with suppress(KVError):  # The quota has been set, so the command must not fail now.
-        if not keys:
-            plain = prefix.rstrip(b"*")
-            for other in filter(None, dict.fromkeys((plain, b"/" + plain, plain.lstrip(b"/")))):
-                if other != prefix and (found := await count(other)):
-                    alternative = f"{_quoted(other)} has {counted(found, 'key')}"
-                    return [f"No key starts with {_quoted(prefix)}, but {alternative}."]
-        elif not prefix.endswith(b"/") and 0 < (below := await count(prefix + b"/")) < keys:
-            return [f"The prefix also covers {counted(keys - below, 'key')} outside {_quoted(prefix + b'/')}."]
-    if may_lack_slash(prefix):
-        notes.append(slash_advice(prefix))
-    return notes
+        for other in filter(None, dict.fromkeys((plain, b"/" + plain, plain.lstrip(b"/")))):
+            start, end = prefix_range(other)
+            request = pb.RangeRequest(key=start, range_end=end, count_only=True)
+            if other != prefix and (found := (await channel.unary(methods.RANGE, request)).count):
+                return [f"No key starts with {_quoted(prefix)}, but {_quoted(other)} has {counted(found, 'key')}."]
+    return [f"No key starts with {_quoted(prefix)} yet."]
 
 
 def _quoted(prefix: bytes) -> str:

@@ -354,7 +354,9 @@ class LockTests(SessionsCase):
         self.assertEqual((self.ask("c/a").status, self.acquire(second)), (404, False))
         self.put("c/a", "other")
         self.assertEqual((self.holder(), self.entry("c/a")["Flags"], self.acquire(second)), (first, 7, False))
-        self.tkv("revert", "--prefix", "c", f"--to={earlier}", "--yes")  # This prefix includes consul/.
+        self.tkv(
+            "revert", "--prefix", "c", "--partial-name", f"--to={earlier}", "--yes"
+        )  # This prefix includes consul/.
         self.assertEqual((self.stored("c/a").value, self.holder(), self.acquire(second)), (b"v", first, False))
 
     def test_key_that_tkv_has_changed_is_still_deleted_with_its_session(self):

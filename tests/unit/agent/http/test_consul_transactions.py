@@ -55,7 +55,7 @@ class FlagsTests(KeysCase):
         path.write_text(json.dumps([{"key": "c/a", "flags": 8, "value": "MjU="}]))
         self.tkv("import", str(path), "--yes")
         self.assertEqual((self.entry("c/a")["Flags"], self.entry("c/a")["LockIndex"]), (8, 1))
-        self.tkv("revert", "--prefix", "c", f"--to={earlier}", "--yes")
+        self.tkv("revert", "--prefix", "c", "--partial-name", f"--to={earlier}", "--yes")
         self.finish(self.begin_put(f"session/destroy/{session}"))
         self.assertEqual((self.entry("c/a")["Flags"], self.write(f"c/a?acquire={self.session()}")), (0, False))
 

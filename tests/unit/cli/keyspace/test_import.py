@@ -126,9 +126,16 @@ class DifferenceTests(ImportCase):
 
     def test_missing_slash(self) -> None:
         file = self.file({"shop/a": "1", "shop-eu/a": "1"})
-        self.assertIn("shop-eu/a", self.run_command("import", file, "--from=shop", "--to=b", "--dry-run").stderr)
-        self.assertIn('"b/"', self.run_command("import", file, "--to=b", "--dry-run").stderr)
+        self.assertIn("shop-eu/a", str(self.refusal("import", file, "--from=shop", "--to=b", "--yes")))
+        self.assertIn('"b/"', self.refusal("import", file, "--to=b", "--yes").hint)
+        self.assertEqual(self.data(), {})
+        self.tkv("import", file, "--from=shop", "--to=b", "--yes", "--partial-name")
+        self.assertEqual(set(self.data()), {"b/a", "b-eu/a"})
         self.assertEqual(self.run_command("import", file, "--from=shop/", "--to=b/", "--dry-run").stderr, "")
+
+    def test_keys_that_begin_with_the_slash(self) -> None:
+        self.tkv("import", self.file({"/config/a": "1"}), "--to=/old", "--yes")
+        self.assertEqual(set(self.data()), {"/old/config/a"})
 
 
 class ImportTests(ImportCase):

@@ -1,9 +1,12 @@
 """Tests for the language of ``twistedkvctl txn``."""
 
+import os
+
 import click
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.kv.lines import InputLines
 from twistedkv.cli.kv.txn import parse_compare, parse_request, txn
 from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp
 
@@ -40,7 +43,7 @@ class CompareTests(SynchronousTestCase):
 class RequestTests(SynchronousTestCase):
     def _parse(self, line: str) -> RequestOp:
         with click.Context(txn):
-            return parse_request(line)
+            return parse_request(line, lambda prefix: None)
 
     def test_commands_become_requests(self) -> None:
         """Requests have the arguments and options of the commands."""
@@ -68,6 +71,21 @@ class RequestTests(SynchronousTestCase):
             ("put key 'two words", ExitStatus.INVALID_INPUT),
             ("get key --order sideways", ExitStatus.BAD_FEATURE),
             ("del a b c", ExitStatus.BAD_ARGUMENTS),
+            ("del a b", ExitStatus.BAD_ARGUMENTS),
+            ("put key", ExitStatus.INVALID_INPUT),
         ):
             with self.subTest(line):
                 self.assertEqual(self.assertRaises(CommandError, self._parse, line).status, status)
+
+
+class InputTests(SynchronousTestCase):
+    def test_text_that_arrives_later(self) -> None:
+        """It is noticed beyond the first read, and a pipe that stays open does not block."""
+        for rest, has_more in ((b"", False), (b"\n \n", False), (b"\n" * 20_000 + b"put a b\n", True)):
+            source, sink = os.pipe()
+            with open(source, "rb", buffering=4096) as reader, open(sink, "wb", buffering=0) as writer:
+                lines = InputLines(reader)
+                writer.write(b"\n")
+                lines.read()
+                writer.write(rest)
+                self.assertEqual(lines.has_more(), has_more)

@@ -45,15 +45,22 @@ class QuotaCommandTests(MemoryCommandCase):
         self.assertEqual(self.limits(), [])
 
     def test_prefixes_that_were_not_meant(self):
-        """The notes name the prefix that has the keys, and the keys that a missing slash includes."""
+        """The notes name the prefix that has the keys."""
         for key in ("/t/a", "/t/b", "/t2/a", "u/a"):
             self.put(key, "")
-        for typed, meant in (("t/", '"/t/" has 2'), ("/t/*", '"/t/" has 2'), ("/u/", '"u/" has 1'), ("/t", "1 key")):
+        for typed, meant in (("t/", '"/t/" has 2'), ("/t/*", '"/t/" has 2'), ("/u/", '"u/" has 1')):
             self.assertIn(meant, self.notes(typed, "--keys=5"))
         self.assertEqual(self.notes("/t/", "--keys=2"), "")
-        for typed in ("u", "new"):  # later keys may be outside the folder
-            self.assertIn(f'"{typed}/"', self.notes(typed, "--keys=5"))
         self.assertIn("2 keys", self.notes("/t/", "--keys=1"))
+
+    def test_missing_slash(self):
+        """The quota would also count keys outside the folder. Lifting it needs no option."""
+        self.refusal("quota", "set", "shop", "--keys=0")
+        self.assertEqual(self.limits(), [])
+        self.tkv("quota", "set", "shop", "--keys=5", "--partial-name")
+        self.assertEqual(self.limits(), [{"keys": 5}])
+        self.tkv("quota", "set", "shop", "--keys=none")
+        self.assertEqual(self.limits(), [])
 
     def test_prefix_option(self):
         """--prefix is accepted before and after the prefix, as in the commands for keys."""
