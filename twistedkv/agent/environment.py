@@ -33,6 +33,8 @@ _PROTECTED: Final = re.compile(
     r"|EDITOR|VISUAL|PAGER|BROWSER|HOSTALIASES|RES_OPTIONS|LOCALDOMAIN|SSLKEYLOGFILE|\w+_CA_BUNDLE"
     r"|(HTTPS?|ALL|NO)_PROXY|\w+_ASKPASS|LESS(OPEN|CLOSE)|KUBECONFIG"
 )
+# Versions such as 1.10 and hashes such as 12e345 are valid numbers, but the number does not preserve their text.
+_NUMBER_OR_NAME: Final = re.compile(r"\d+\.\d+0|\d+[eE]\d{3,}|\d{4,}[eE]\d+")
 _MAX_VARIABLE_BYTES: Final = 131_071  # The longest NAME=VALUE that a program can get; see MAX_ARG_STRLEN in execve(2).
 
 
@@ -124,32 +126,29 @@ def _with_json_lists(
 def _is_list(folder: SettingNode) -> bool:
     """Whether a folder is a list. Raises CommandError if that is uncertain."""
     shown = printable(folder.key.encode())
-    if folder.has_value and not folder.has_empty_value:
+    is_newer = any(key.revision < folder.revision for key in folder.paths.values())
+    if folder.has_value and (is_newer or not folder.has_empty_value):
         raise CommandError(f"the value of {shown} conflicts with the keys below it; delete either it or those keys")
     if folder.is_list_with_gaps:
         raise CommandError(f"{shown} may be a mapping or a list with gaps; store it as one JSON value")
-    kind = folder.json_type()
-    if reason := folder.findings.warnings.get(folder.key):
-        raise CommandError(f"{shown}: {reason}")
-    return kind is list
+    return folder.json_type() is list
 
 
 def _json_content(node: SettingNode) -> object:
     """The content of a list, or of one of its parts."""
     if not node.children:
         if node.json_type() is not str:
-            content = node.untyped()
-            if node.key not in node.findings.warnings:
-                return content
+            if not _NUMBER_OR_NAME.fullmatch(node.text()):
+                return node.untyped()
             say(f"{node.key} may be a number, but is passed as a string; to choose, store its list as one JSON value")
         return _text(node)
     if not _is_list(node):
         return {name: _json_content(child) for name, child in node.children.items()}
-    items = [_json_content(item) for item in node.items()]
+    items = [_json_content(item) for item in node.items().values()]
     if not any(isinstance(item, str) for item in items):
         return items
     # A number among strings is a string too, as in the versions 3.9 and 3.10, or the arguments --port and 80.
-    pairs = zip(items, node.items(), strict=True)
+    pairs = zip(items, node.items().values(), strict=True)
     return [_text(child) if isinstance(item, int | float) else item for item, child in pairs]
 
 
