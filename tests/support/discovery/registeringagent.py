@@ -4,7 +4,7 @@ import json
 
 from tests.support.discovery.memoryagent import NODE, AgentCase
 from twistedkv.agent.http.consul import resource
-from twistedkv.agent.http.consul.registration import checks, nodekeys, pending, registry, restoreguard, ttlstore
+from twistedkv.agent.http.consul.registration import checks, nodekeys, pending, registry, restoreguard, routes, ttlstore
 from twistedkv.agent.http.consul.registration.registry import AgentRegistry
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.methods import RANGE
@@ -21,7 +21,7 @@ class RegistrationCase(AgentCase):
     def setUp(self):
         super().setUp()
         self.said, self.running = [], []
-        for module in (checks, nodekeys, pending, registry, resource, restoreguard, ttlstore):
+        for module in (checks, nodekeys, pending, registry, resource, restoreguard, routes, ttlstore):
             self.patch(module, "say", self.said.append)
         self.start()
 

@@ -84,7 +84,6 @@ class DefinitionTests(SynchronousTestCase):
             {"Tags": ["a" * MAX_DEFINITION_BYTES]},
             {"Meta": {"a.b": "c"}},
             {"Connect": {"Native": True}},
-            {"Connect": {"sidecar_service": {}}},
             {"Namespace": "shop"},
             {"Partition": "eu"},
             {"Check": TTL | {"Namespace": "shop"}},

@@ -105,6 +105,11 @@ class ServiceTests(RegistrationCase):
         self.cluster.advance(1)
         self.assertEqual((self.ids(), list(self.keys(STORED))), (["a"], [f"{STORED}a"]))
 
+    def test_service_that_asks_for_a_sidecar(self):
+        for _ in range(2):
+            self.register(ID="a", Connect={"sidecar_service": {}})
+        self.assertEqual((self.ids(), sum("sidecar" in line for line in self.said)), (["a"], 1))
+
 
 class ConcurrencyTests(RegistrationCase):
     def random_change(self, random):

@@ -121,9 +121,6 @@ class ServiceDefinition:
     def parse(cls, fields: JSONObject, node: Node) -> ServiceDefinition:
         """Read the definition of a service on a node. Raises ValueError."""
         _refuse(fields, _UNSUPPORTED_IN_SERVICES)
-        # Even an empty object asks for a sidecar, with the default settings.
-        if isinstance(fields.raw("Connect"), dict) and fields.object("Connect").raw("SidecarService") is not None:
-            raise ValueError("there is no service mesh; leave out SidecarService")
         details = ServiceDetails.parse(fields)
         if not _NAME.fullmatch(details.name):
             raise ValueError("a service needs a Name of up to 255 letters, digits, _, - and dots")

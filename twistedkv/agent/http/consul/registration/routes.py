@@ -22,6 +22,7 @@ from twistedkv.agent.http.consul.registration.definitions import (
 )
 from twistedkv.agent.http.consul.registration.details import SERVICE_MAINTENANCE
 from twistedkv.agent.http.consul.registration.registry import AgentRegistry, LocalService
+from twistedkv.agent.messages import say
 from twistedkv.agent.nodes import NODE_MAINTENANCE
 from twistedkv.client.discovery.checks.outcomes import OutputSanitizer
 from twistedkv.client.discovery.statuses import MAX_REASON_LENGTH
@@ -125,8 +126,12 @@ class AgentRoutes:
         registry = self._registry
         match path:
             case ["service", "register"]:
-                definition = ServiceDefinition.parse(JSONObject.parse(body), registry.node)
+                definition = ServiceDefinition.parse(fields := JSONObject.parse(body), registry.node)
+                is_new = definition.id not in registry.services
                 await registry.register(definition, replaces_checks=query.flag("replace-existing-checks"))
+                has_connect = isinstance(fields.raw("Connect"), dict)
+                if is_new and has_connect and fields.object("Connect").raw("SidecarService") is not None:
+                    say(f"the service {definition.details.name} gets no sidecar, because there is no service mesh")
             case ["service", "deregister", *parts]:
                 await registry.deregister(_id(parts))
             case ["service", "maintenance", *parts]:
