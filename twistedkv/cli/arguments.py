@@ -42,7 +42,7 @@ ignored_timeout_option: Final = click.option(
     expose_value=False,
     help="Ignored; the command fails immediately if a file is in use.",
 )
-ignored_arguments: Final = click.argument(
+no_arguments: Final = click.argument(
     "arguments", nargs=-1, metavar="", expose_value=False, callback=lambda _, __, words: refuse_extra(words or ())
 )
 """Refuses the arguments that some commands of etcdctl ignore."""

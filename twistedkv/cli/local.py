@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 import twistedkv
-from twistedkv.cli.arguments import ignored_arguments
+from twistedkv.cli.arguments import no_arguments
 from twistedkv.cli.command import PROGRAM_NAMES, Command, prepare_long_run
 from twistedkv.cli.options import GLOBAL_OPTIONS, UserPath
 
@@ -16,7 +16,7 @@ API_VERSION = "3.7"  # etcdctl reports this version.
 
 
 @click.command(cls=Command)
-@ignored_arguments
+@no_arguments
 def version() -> None:
     """Show the client and API versions."""
     click.echo(f"twistedkvctl version: {twistedkv.__version__}")

@@ -17,10 +17,9 @@ def may_lack_slash(prefix: bytes) -> bool:
     return bool(prefix) and category(prefix.decode(errors="replace")[-1])[0] in "LMN"
 
 
-def slash_advice(prefix: bytes, example: bytes | None = None) -> str:
-    """Say that a prefix selects more than its folder. Without an ``example``, it is about keys that may come later."""
-    folder = quote(prefix + b"/")
-    key = quote(example or prefix + b"-old/a")
+def slash_advice(prefix: bytes, example: bytes) -> str:
+    """Say that a prefix selects more than its folder."""
+    folder, key = quote(prefix + b"/"), quote(example)
     return f"The prefix {quote(prefix)} also selects keys such as {key}. For only that folder, write {folder}."
 
 

@@ -127,7 +127,7 @@ class MirrorTests(MirrorCase):
         self.until_copy_is("to/0 x to/2 z top y")
 
     def test_restored_source(self) -> None:
-        """The keys that the source has lost are deleted only with --prune."""
+        """The keys that the source has lost are deleted only by a new start with --prune."""
         self.save(self.source)
         self.tkv("put", "from/3", "x")
         mirror = self.mirror()
@@ -136,10 +136,11 @@ class MirrorTests(MirrorCase):
         self.assertEqual(mirror.wait(HANG_S), 1)
         self.until_copy_is("to/0 x to/1 x to/2 x to/3 x")
         self.tkv("put", "from/4", "x")
-        self.mirror("--prune")
+        mirror = self.mirror("--prune")
         self.until_copy_is("to/0 x to/1 x to/2 x to/4 x")
         self.restore(self.source)
-        self.until_copy_is("to/0 x to/1 x to/2 x")
+        self.assertEqual(mirror.wait(HANG_S), 1)
+        self.until_copy_is("to/0 x to/1 x to/2 x to/4 x")
 
     def test_late_write(self) -> None:
         """The mirror waits for a stalled destination, and undoes a write that is applied after a later one."""

@@ -53,7 +53,7 @@ def from_json[M: Message](data: bytes, message_type: type[M]) -> M:
         value = orjson.loads(data)
     # The JSON is malformed, or only etcd accepts it, as with data after the first value.
     except orjson.JSONDecodeError:
-        return next(stream_from_json(data, message_type), None) or message_type()
+        return next(stream_from_json(data, message_type), message_type())
     message = message_type()
     codec_of(message_type).fill(message, value, 0)
     return message

@@ -9,7 +9,7 @@ import click
 
 from twistedkv.admin.servers import get_status
 from twistedkv.cli.admin.servers import cluster_option, print_errors, selected_endpoints
-from twistedkv.cli.arguments import ignored_arguments, revision_option
+from twistedkv.cli.arguments import no_arguments, revision_option
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.output import Fields, UnquotedText, header_fields, show
@@ -36,7 +36,7 @@ def endpoint() -> None:
 
 @endpoint.command(example="endpoint health --cluster")
 @cluster_option
-@ignored_arguments
+@no_arguments
 def health() -> None:
     """Check that each server can commit a request and has no alarms.
 
@@ -60,7 +60,7 @@ def health() -> None:
 
 @endpoint.command("status", example="endpoint status --cluster -w table")
 @cluster_option
-@ignored_arguments
+@no_arguments
 def endpoint_status() -> None:
     """Show the version, database size, Raft progress and alarms of each server.
 
@@ -87,7 +87,7 @@ def endpoint_status() -> None:
 @endpoint.command("hashkv", example="endpoint hashkv --cluster --rev 1000")
 @cluster_option
 @revision_option
-@ignored_arguments
+@no_arguments
 def endpoint_hashkv(revision: int) -> None:
     """Show a hash of each server's keys and their history. Members must have equal hashes at equal revisions."""
     request = pb.HashKVRequest(revision=revision)

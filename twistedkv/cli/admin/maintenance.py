@@ -9,8 +9,8 @@ from twistedkv.admin.servers import get_status
 from twistedkv.cli.admin.servers import cluster_option, selected_endpoints
 from twistedkv.cli.arguments import (
     exact_arguments,
-    ignored_arguments,
     ignored_timeout_option,
+    no_arguments,
     parse_hex_id,
     password_command_option,
     storage_option,
@@ -60,7 +60,7 @@ async def disarm(channel: Channel) -> None:
 @click.option("--data-dir", metavar="DIR", type=ANY_PATH, help="Defragment the data directory of a stopped member.")
 @storage_option
 @password_command_option
-@ignored_arguments
+@no_arguments
 @ignored_timeout_option
 @member_options("storage", "storage-password-command")
 def defrag(data_dir: str | None, storage: str, storage_password_command: str) -> None:
@@ -154,7 +154,7 @@ def enable_downgrade(arguments: tuple[str, ...]) -> None:
 
 
 @downgrade.command()
-@ignored_arguments
+@no_arguments
 def cancel() -> None:
     """Cancel the downgrade."""
     _downgrade("cancel", pb.DowngradeRequest.CANCEL, "")

@@ -9,7 +9,7 @@ from typing import Final
 import click
 
 from twistedkv.admin.probe import probe
-from twistedkv.cli.arguments import ignored_arguments
+from twistedkv.cli.arguments import no_arguments
 from twistedkv.cli.command import Command, Group
 from twistedkv.cli.diagnosis.load import (
     BUCKETS_PER_OCTAVE,
@@ -122,7 +122,7 @@ _defrag_option = click.option("--auto-defrag", is_flag=True, help="Release unuse
 
 
 @check.command(example="check perf --load m")
-@ignored_arguments
+@no_arguments
 @_load_option
 @_compact_option
 @_defrag_option
@@ -148,7 +148,7 @@ def perf(load: str, prefix: str, duration_s: float, auto_compact: bool, auto_def
 
 
 @check.command(example="check datascale --load m --auto-compact --auto-defrag")
-@ignored_arguments
+@no_arguments
 @_load_option
 @_compact_option
 @_defrag_option

@@ -10,12 +10,12 @@ import click
 from twisted.internet.defer import Deferred, DeferredLock
 from twisted.internet.task import deferLater
 
-from twistedkv.cli.arguments import exact_arguments
+from twistedkv.cli.arguments import exact_arguments, partial_name_option
 from twistedkv.cli.command import Command, current_settings, prepare_long_run
 from twistedkv.cli.encoding import key_bytes, readable
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.scan import RangeScan
-from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_later_keys
+from twistedkv.cli.kv.prefixes import refuse_joined_names, refuse_partial_name
 from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.session import open_channel, run_connected
@@ -52,6 +52,7 @@ type _Changes = Mapping[bytes, KeyValue | None]  # The pair at the source, or No
 @click.command("make-mirror", cls=Command, example="make-mirror --prefix config/ https://10.1.0.1:2379")
 @exact_arguments("DESTINATION", "make-mirror takes one destination argument")
 @click.option("--prefix", default="", help="Mirror only keys that start with this prefix.")
+@partial_name_option
 @click.option("--rev", "revision", type=int, default=0, metavar="REVISION", help="Start at this revision.")
 @click.option("--prune", is_flag=True, help="Delete the keys with the destination's prefix that the source lacks.")
 @click.option("--max-txn-ops", type=click.IntRange(1), default=128, show_default=True, help="Changes per transaction.")
@@ -70,6 +71,7 @@ type _Changes = Mapping[bytes, KeyValue | None]  # The pair at the source, or No
 def make_mirror(
     address: str,
     prefix: str,
+    partial_name: bool,
     revision: int,
     prune: bool,
     max_txn_ops: int,
@@ -93,9 +95,12 @@ def make_mirror(
     if prune and revision:
         raise CommandError("--prune needs a copy of all keys; leave out --rev or --prune", ExitStatus.BAD_ARGUMENTS)
     new_prefix = "" if no_dest_prefix else dest_prefix or prefix
-    warn_of_later_keys(key_bytes(prefix))
-    if prefix.endswith("/"):
-        warn_of_joined_names(key_bytes(prefix), key_bytes(new_prefix))
+    if not partial_name:
+        refuse_partial_name(key_bytes(prefix))
+        if prune:
+            refuse_partial_name(key_bytes(new_prefix))
+        elif prefix.endswith("/"):
+            refuse_joined_names(key_bytes(prefix), key_bytes(new_prefix))
 
     async def work(source: Channel) -> None:
         settings = replace(
@@ -249,10 +254,8 @@ class _PrefixCopier(BaseMirror):
         header = await _header_of(self._channel, self._prefix)
         has_lost_changes = self.revision >= self._since and self.revision > header.revision
         if has_lost_changes or _is_other_history(self._header, header):
-            if not self._prunes:
-                hint = "the destination may have the only copy of some keys; to delete those, run make-mirror --prune"
-                raise CommandError("the source was rebuilt or restored", hint=hint)
-            self.revision = 0
+            hint = "the destination may have the only copy of some keys; check it, and then run make-mirror again"
+            raise CommandError("the source was rebuilt or restored", hint=hint)
         self._header = header
         await destination.check()
         if self._since and destination.is_replaced:

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from twistedkv.cli.arguments import exact_arguments, ignored_arguments
+from twistedkv.cli.arguments import exact_arguments, no_arguments
 from twistedkv.cli.command import Group, current_settings, prepare_long_run
 from twistedkv.cli.failures import ExitStatus, as_command_error, lease_id_hint, with_lease_id_hint
 from twistedkv.cli.output import Fields, Line, header_fields, id_value, json_fields, show, show_confirmation
@@ -78,7 +78,7 @@ def timetolive(text: str, with_keys: bool) -> None:
 
 
 @lease.command("list")
-@ignored_arguments
+@no_arguments
 def list_leases() -> None:
     """List the IDs of all leases."""
     with as_command_error(KVError, status=_REFUSED):

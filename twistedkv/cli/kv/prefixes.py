@@ -18,24 +18,10 @@ if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
 
 
-def warn_of_later_keys(prefix: bytes) -> None:
-    """Warn about a prefix that will also apply to keys that do not exist yet."""
-    if may_lack_slash(prefix):
-        click.echo(f"Warning: {slash_advice(as_utf_8(prefix))}", err=True)
-
-
 def warn_of_overlap(overlap: PrefixOverlap) -> None:
     """Warn if the prefix has selected a key that is probably not meant."""
     if overlap.unintended is not None:
         click.echo(f"Warning: {slash_advice(as_utf_8(overlap.prefix), as_utf_8(overlap.unintended))}", err=True)
-
-
-def warn_of_joined_names(old: bytes, new: bytes) -> None:
-    """Warn if replacing the prefix ``old`` by ``new`` leaves no separator before the rest of a name."""
-    if may_lack_slash(new) and not may_lack_slash(old):
-        old, new = as_utf_8(old), as_utf_8(new)
-        change = f"{quoted(old + b'db/host')} becomes {quoted(new + b'db/host')}"
-        click.echo(f"Warning: A key such as {change}. For a folder, write {quoted(new + b'/')}.", err=True)
 
 
 def refuse_partial_name(prefix: bytes, example: bytes | None = None) -> None:

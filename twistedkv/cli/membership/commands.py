@@ -16,7 +16,7 @@ import click
 from google.protobuf.message import Message
 
 from twistedkv.cli.admin.invitations import invite_member
-from twistedkv.cli.arguments import consistency_option, exact_arguments, ignored_arguments, parse_hex_id
+from twistedkv.cli.arguments import consistency_option, exact_arguments, no_arguments, parse_hex_id
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.membership.joining import JoinOffer, offer_to_join
@@ -259,7 +259,7 @@ def replace(arguments: tuple[str, ...], peer_urls: str, timeout_s: float) -> Non
 
 
 @member.command("list", example="member list -w table")
-@ignored_arguments
+@no_arguments
 @consistency_option
 def list_members(consistency: str) -> None:
     """List all members: ID, status, name, peer URLs, client URLs, and whether the member is a learner.

@@ -97,6 +97,7 @@ class PrefixTests(ChangeCase):
 
     def test_mirror(self) -> None:
         self.patch(mirror, "run_connected", lambda work: None)
-        for flags, folder in (("--prefix=a", '"a/"'), ("--prefix=a/ --dest-prefix=b", '"b/"')):
-            self.assertIn(folder, self.run_command("make-mirror", *flags.split(), "127.0.0.1:1").stderr)
+        for flags in "--prefix=a", "--prefix=a/ --dest-prefix=b", "--dest-prefix=b --prune":
+            self.assertRaises(CommandError, self.run_command, "make-mirror", *flags.split(), "127.0.0.1:1")
+            self.run_command("make-mirror", *flags.split(), "--partial-name", "127.0.0.1:1")
         self.assertEqual(self.run_command("make-mirror", "--prefix=a/", "--dest-prefix=b/", "127.0.0.1:1").stderr, "")
