@@ -112,6 +112,19 @@ class MirrorTests(MirrorCase):
         self.until_copy_is("to/0 x to/2 z to/own y")
         self.assertEqual(json.loads(self.at_destination("get", "to/0", "-w", "json"))["kvs"][0]["version"], 1)
 
+    def test_restart_causes_one_comparison(self) -> None:
+        """Each comparison reports the key that the source lacks. The test lasts for the life of another key."""
+        self.at_destination("put", "to/own", "y")
+        mirror = self.mirror()
+        self.until_said("--prune")
+        self.source.kill9()
+        self.source.start()
+        self.tkv("put", "--ttl=5", "from/3", "x")
+        until("the key has expired", lambda: not self.tkv("get", "from/3"))
+        self.until_copy_is("to/0 x to/1 x to/2 x to/own y")
+        self.assertIsNone(mirror.poll())
+        self.assertEqual(self.path("errors").read_text().count("--prune"), 2)
+
     def test_restored_destination(self) -> None:
         """The copy is repaired although the source is quiet, the ID is the same, and the revision is higher."""
         mirror = self.mirror()

@@ -325,6 +325,7 @@ class _PrefixCopier(BaseMirror):
                 await self._destination.check()
             if self._watcher is not None and (self._destination.is_replaced or any(loss.called for loss in losses)):
                 self._watcher.cancel()
+                return
 
     async def _apply(self, events: list[Event]) -> None:
         changes = {event.kv.key[len(self._prefix) :]: event.kv if event.type == Event.PUT else None for event in events}
