@@ -85,7 +85,7 @@ def print_candidates(root: click.Command, shell: str) -> int:
 def _split(line: str, shell: str) -> tuple[list[str], str]:
     """The words of an unfinished command line without their quoting, and the quote that is still open."""
     escapable = {'"': '$`"\\', "'": "'\\" if shell == "fish" else ""}
-    words, quote, chars = [""], "", list(reversed(line))
+    words, quote, chars = [""], "", list(reversed(line.lstrip()))
     while chars:
         char = chars.pop()
         if char == "\\" and (not quote or (chars and chars[-1] in escapable[quote])):

@@ -24,7 +24,7 @@ def slash_advice(prefix: bytes, example: bytes) -> str:
 
 
 def sample_ranges(prefix: bytes) -> list[tuple[bytes, bytes]]:
-    """The ranges of a prefix before, in and after its folder. Their first keys suffice for :class:`PrefixOverlap`."""
+    """The ranges of a prefix before, in and after its folder. Their first keys show any key outside the folder."""
     start, end = prefix_range(prefix + b"/")
     return [(prefix + b"\0", start), (start, end), (end, prefix_end(prefix))]
 
@@ -37,7 +37,7 @@ class PrefixOverlap:
     """
 
     prefix: bytes
-    _outside: bytes | None = None
+    outside: bytes | None = None  # The first key that is not in the folder.
     _has_folders: bool = False
 
     def add(self, keys: Iterable[bytes]) -> None:
@@ -46,10 +46,10 @@ class PrefixOverlap:
             for key in keys:
                 rest = key[len(self.prefix) :]
                 self._has_folders |= b"/" in rest
-                if self._outside is None and rest and not rest.startswith(b"/"):
-                    self._outside = key
+                if self.outside is None and rest and not rest.startswith(b"/"):
+                    self.outside = key
 
     @property
     def unintended(self) -> bytes | None:
         """A key that the user probably has not meant."""
-        return self._outside if self._has_folders else None
+        return self.outside if self._has_folders else None

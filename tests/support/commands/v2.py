@@ -83,11 +83,13 @@ class V2Scenarios:
         self.assertEqual({node["key"] for node in self.node("/?hidden=true")["nodes"]}, {"/a", "/batches", "/ids"})
 
     def test_queue_that_the_index_cannot_reach(self) -> None:
-        """The import is refused, and writes no key."""
+        """The import is refused, and writes no key, unless the user says that it is no queue."""
         self.start_with_v2()
         self.put_all({f"/jobs/{10**9:020}": "old", "/other": "v"})
         self.assertIn("/jobs/", self.refusal("v2", "import", "--yes"))
         self.assertIsNone(self.node("/?hidden=true").get("nodes"))
+        self.tkv("v2", "import", "--yes", "--keep-index")
+        self.assertEqual(self.node(f"/jobs/{10**9:020}")["value"], "old")
 
     def test_keys_that_expire(self) -> None:
         """A TTL becomes a lease with the remaining time, and the other way round. Keys expire with their directory."""

@@ -67,6 +67,11 @@ class CandidateTests(CommandCase):
         self.assertEqual(self.completed("defrag extra --cl"), ["--cluster"])
         self.assertEqual(self.completed("get --endpoints=127.0.0.1:1 key"), [])
 
+    def test_command_after_a_pipe(self) -> None:
+        """fish passes the space before the command's name."""
+        done = self.run_command(_TWISTEDKVCTL_COMPLETE="fish", COMP_TEXT=" tkv lease r")
+        self.assertEqual(done.stdout.split("\t")[0], "revoke")
+
     def test_keys(self) -> None:
         """Keys are completed up to the next slash, however many keys follow it."""
         (self.server,) = self.start(TwistedkvProcess, plaintext=True)

@@ -123,10 +123,9 @@ async def _batches(source: ImportSource, path: Path, is_partial: bool) -> AsyncI
                 batch = list(islice(records, _BATCH_KEYS))
             if not batch:
                 break
-            if not is_partial:
-                for rest in (
-                    pair.key.removeprefix(source.new) for pair in batch if not pair.key.startswith(ATTRIBUTES)
-                ):
+            for pair in () if is_partial else batch:
+                if not pair.key.startswith(ATTRIBUTES):
+                    rest = pair.key.removeprefix(source.new)
                     refuse_joined_names(source.old, source.new, rest)
                     overlap.add([source.old + rest])
             yield batch

@@ -1,6 +1,7 @@
 """A prefix that lacks its final slash. A read warns of it, and a change refuses it without ``--partial-name``."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from contextlib import aclosing
 from itertools import product
 from typing import TYPE_CHECKING
 
@@ -39,11 +40,17 @@ def refuse_joined_names(old: bytes, new: bytes, rest: bytes = b"db/host") -> Non
 
 
 async def refuse_other_folders(
-    channel: Channel, prefix: bytes, revisions: Iterable[int] = (0,), others: Iterable[bytes] = ()
+    channel: Channel, prefix: bytes, revisions: Sequence[int] = (0,), others: Iterable[bytes] = ()
 ) -> None:
     """Refuse a prefix that selects a key outside its folder, in the cluster or among the keys ``others``."""
+    from twistedkv.client.kv.rangereader import RangeReader  # imports Twisted
+
     try:
         overlap = await find_overlap(channel, prefix, revisions)
+        for revision in revisions if overlap.outside else ():  # The sample may have missed the only folder.
+            async with aclosing(RangeReader(channel, prefix, revision, keys_only=True).pages()) as pages:
+                while overlap.unintended is None and (page := await anext(pages, None)):
+                    overlap.add(pair.key for pair in page)
     except PermissionDeniedError as error:  # The user may be allowed to delete keys that it cannot read.
         raise CommandError(error.text, hint=f"you may not read all keys with this prefix; {_advice(prefix)}") from None
     overlap.add(others)

@@ -99,8 +99,9 @@ async def export(channel: Channel, /, key: str, prefix: str, **flags: Any) -> Ex
 
 @v2.command("import")
 @_copy_options
+@click.option("--keep-index", is_flag=True, help="Do not raise the v2 index, because the numbered keys are no queue.")
 @connected
-async def import_(channel: Channel, /, prefix: str, **flags: Any) -> ExitStatus:
+async def import_(channel: Channel, /, prefix: str, keep_index: bool, **flags: Any) -> ExitStatus:
     """Copy v3 keys to v2 keys.
 
     Copies all v3 keys whose name is a path such as /a/b after PREFIX. The path becomes the v2 key. A key with a lease
@@ -120,7 +121,7 @@ async def import_(channel: Channel, /, prefix: str, **flags: Any) -> ExitStatus:
     review = _review("import", skipped, **flags)
     async with aclosing(V2Importer(channel, connect, _without_slash(prefix), review, skipped)) as importer:
         await _check_versions(channel, importer.clients[0])
-        return await importer.run()
+        return await importer.run(keep_index)
 
 
 @v2.command()

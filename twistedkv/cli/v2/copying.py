@@ -117,7 +117,7 @@ class V2Importer:
         for client in self.clients:
             await client.aclose()
 
-    async def run(self) -> ExitStatus:
+    async def run(self, keeps_index: bool) -> ExitStatus:
         """Compare all keys, and write those that differ if the user agrees."""
         scan = RangeScan(self._channel, self._prefix and self._prefix + b"/")
         read = 0
@@ -129,7 +129,8 @@ class V2Importer:
                     self._compare(key, found[key.path])
                 read += len(page)
                 report(read, scan.count)
-        return await self._review.carry_out(self._plan, partial(self._apply, await self._index_gap()))
+        gap = 0 if keeps_index else await self._index_gap()
+        return await self._review.carry_out(self._plan, partial(self._apply, gap))
 
     async def _index_gap(self) -> int:
         """By how much the store's index must rise, so that POST numbers new keys after the imported ones."""
@@ -139,7 +140,8 @@ class V2Importer:
             raise CommandError(
                 f"nothing was changed: POST would number the next {gap:,} keys before {printable(path.encode())}",
                 hint="move the old cluster with `tkv member replace`, which keeps its numbering; or delete the "
-                "queue's v3 keys with `tkv del`, import the rest, and POST the jobs again",
+                "queue's v3 keys with `tkv del`, import the rest, and POST the jobs again; "
+                "if it is no queue, add --keep-index",
             )
         return gap
 

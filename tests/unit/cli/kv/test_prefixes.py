@@ -65,6 +65,12 @@ class PrefixTests(ChangeCase):
                 run(f"{command} --prefix {words}")
                 self.assertEqual(before.keys() - self.data().keys(), deleted, (command, words))
 
+    def test_other_folder_after_a_plain_key(self) -> None:
+        for key in ("shop-a", "shop-eu/a"):
+            self.put(key, "1")
+        self.assertRaises(CommandError, self.run_command, "del", "--prefix", "shop")
+        self.assertEqual(len(self.data()), 2)
+
     def test_two_keys_need_range(self) -> None:
         """A range is not checked like a prefix, even if it has the same keys."""
         self.fill()
