@@ -19,13 +19,6 @@ class ConventionTests(MemoryClusterCase):
         super().setUp()
         self.kv = Client.over(self.channel())
 
-    def warned(self, function, *arguments):
-        """Return the result of a call that must issue one warning."""
-        self.flushWarnings()
-        result = function(*arguments)
-        self.assertEqual([each["category"] for each in self.flushWarnings([self.warned])], [RuntimeWarning])
-        return result
-
     def test_truth_of_conditions(self) -> None:
         """``first and second`` would drop a condition, and ``if lock.held`` would be true for a lost lock."""
         key = Key("k")
@@ -36,9 +29,9 @@ class ConventionTests(MemoryClusterCase):
         """A pair can be compared with another pair and with None, but not with a string."""
         self.run_now(self.kv.put("k", "on"))
         pair, pairs = self.run_now(self.kv.get("k")), self.run_now(self.kv.get_prefix("k"))
-        self.assertFalse(self.warned(operator.eq, pair, b"on"))
-        self.assertTrue(self.warned(operator.ne, "on", pair))
-        self.assertFalse(self.warned(operator.contains, pairs, "k"))
+        self.assertRaises(TypeError, operator.eq, pair, b"on")
+        self.assertRaises(TypeError, operator.ne, "on", pair)
+        self.assertRaises(TypeError, operator.contains, pairs, "k")
         self.assertEqual([(pair == other, pair != other) for other in (*pairs, None)], [(True, False), (False, True)])
 
     def test_key_and_prefix(self) -> None:

@@ -6,6 +6,7 @@ from twisted.internet.defer import CancelledError
 
 from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client.concurrency.election import Election, NobodyElectedError, NotElectedError
+from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.concurrency.lock import Lock, LockLostError
 from twistedkv.errors import LeaseNotFoundError
 from twistedkv.pb.methods import COMPACT, LEASE_GRANT, LEASE_LEASES, LEASE_REVOKE, PUT, RANGE, TXN
@@ -180,6 +181,20 @@ class ElectionTests(CoordinationCase):
         self.run_now(election.campaign("b"))
         self.assertEqual(self.run_now(election.leader()).value, b"b")
         self.run_now(election.resign())
+
+    def test_candidates_on_one_lease(self) -> None:
+        lease = self.run_now(Lease(self.shared, 30).__aenter__())
+        first, second = (Election(self.shared, b"boss", lease) for _ in range(2))
+        self.run_now(first.campaign("a"))
+        waiting = self.begin(second.campaign("b"))
+        self.assertNoResult(waiting)
+        self.run_now(first.resign())
+        self.successResultOf(waiting)
+        self.run_now(second.resign())
+        self.run_now(second.campaign("b"))
+        self.run_now(first.resign())
+        self.assertEqual(self.keys(), [b"boss/%x" % lease.id])
+        self.run_now(lease.revoke())
 
     def test_two_campaigns_of_one_candidate(self) -> None:
         election = Election(self.shared, b"boss")

@@ -96,6 +96,9 @@ class Contender:
             if self.revision or self._own_lease or not isinstance(error, PermissionDeniedError):  # Else nothing exists.
                 self._leave().addErrback(lambda _: None)  # A cancelled caller cannot wait for it.
             raise
+        finally:
+            if not self.revision:
+                self._free_key()
         if self.revision or self._own_lease:  # An outage may have kept an earlier attempt from deleting its key.
             await self._leave()
         return False
@@ -107,8 +110,14 @@ class Contender:
             await lease.grant()
             self._lease_id = lease.id
         self.key = self._prefix + b"%x" % self._lease_id
-        if self._lease_id not in self._channel.lease_ids:  # Two clients with one key would both be first.
+        in_use = self._channel.lease_keys.get(self._lease_id)
+        if in_use is None or self.key in in_use:  # Two clients or candidates with one key would both be first.
             self.key += b"-%x" % randbits(64)
+        else:
+            in_use.add(self.key)
+
+    def _free_key(self) -> None:
+        self._channel.lease_keys.get(self._lease_id, set()).discard(self.key)
 
     async def _enter(self, value: bytes, only_if_empty: bool) -> bool:
         """Create our key. If it exists, keep our place and change its value. Returns whether it is the oldest one."""
@@ -155,6 +164,7 @@ class Contender:
         """
         channel, key = self._channel, self.key
         revision, self.revision = self.revision, 0  # It is 0 if the caller was cancelled before it was known.
+        self._free_key()
         if self._own_lease:
             return self._own_lease.revoke()
         delete = RequestOp(request_delete_range=DeleteRangeRequest(key=key))

@@ -29,8 +29,8 @@ class NobodyElectedError(KVError):
 class Election(Contender):
     """An election among clients, which is compatible with ``tkv elect`` and ``etcdctl elect``.
 
-    Each object is one candidate, but a client's objects on the same lease are the same candidate. A candidate whose
-    lease expires does not campaign again. Long-running programs should use :class:`Leading` instead.
+    Each object is one candidate. If its lease expires, it does not campaign again. Long-running programs should use
+    :class:`Leading` instead.
     """
 
     _elected_revision = 0  # The revision of the last campaign that has succeeded.
@@ -68,7 +68,8 @@ class Election(Contender):
     @returns_deferred
     async def resign(self) -> None:
         """Give up the leadership. This does nothing if this client has already lost the leadership."""
-        await self._leave()
+        if self.revision or not self._elected_revision:  # After a resignation, the key may be another candidate's.
+            await self._leave()
 
     @returns_deferred
     async def leader(self) -> KeyValue:

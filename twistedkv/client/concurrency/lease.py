@@ -105,7 +105,7 @@ class Lease:
             return
         granted, asked_s = await grant_lease(self._channel, LeaseGrantRequest(TTL=self.ttl_s))
         self.id, self.ttl_s = granted.ID, granted.TTL
-        self._channel.lease_ids.add(self.id)
+        self._channel.lease_keys[self.id] = set()
         self._renewal = _Renewal(self._channel, self.id, self._max_renewal_interval_s)
         self._renewal.renewed(asked_s, self.ttl_s)
         self._keeping = Deferred.fromCoroutine(self._keep(self._renewal))
@@ -159,7 +159,7 @@ class Lease:
 
     def _lost(self, _: None) -> None:
         self._keeping = None
-        self._channel.lease_ids.discard(self.id)
+        self._channel.lease_keys.pop(self.id, None)
         self._channel.local_locks.discard(self.id, LeaseNotFoundError)
         waiters, self._waiting = self._waiting, []
         for waiting in waiters:

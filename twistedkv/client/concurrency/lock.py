@@ -247,7 +247,8 @@ class Lock(Contender):
             has_lost = failed if self._was_used else caller.context in hold.losers
             # A holder whose second acquire() has failed must be able to release the first, unless a block will.
             if has_lost and (hold.blocks or not is_holder):
-                raise RuntimeError("cannot release the lock after a failed acquire(); release it only after a success")
+                advice = "release it only after a success, and in a pool, make one lock object for each job"
+                raise RuntimeError(f"cannot release the lock after a failed acquire(); {advice}")
             if hold.blocks and not is_holder and (hold.is_contested or not any(map(caller.is_within, hold.blocks))):
                 raise RuntimeError("cannot release the lock: the `with` block of another thread or task holds it")
             if len(hold.entries) > 1:

@@ -1,7 +1,6 @@
 """Helpers for values: text and JSON, compare-and-swap updates, and the ``repr`` and ``==`` of a ``KeyValue``."""
 
 import json
-import warnings
 from collections.abc import Callable
 from math import inf
 from typing import Final
@@ -111,12 +110,12 @@ def _describe(pair: KeyValue) -> str:
     )
 
 
-def _warning_of_strings(compare: Callable[[KeyValue, object], bool]) -> Callable[[KeyValue, object], bool]:
+def _refusing_strings(compare: Callable[[KeyValue, object], bool]) -> Callable[[KeyValue, object], bool]:
     """Wrap a comparison, because ``kv.get(key) == b"on"`` and ``key in kv.get_prefix(…)`` are always false."""
 
     def checked(pair: KeyValue, other: object) -> bool:
         if isinstance(other, str | bytes):
-            warnings.warn("a KeyValue never equals a string; compare its .key or .value", RuntimeWarning, stacklevel=2)
+            raise TypeError("a KeyValue cannot be compared with a string; compare its .key or .value")
         return compare(pair, other)
 
     return checked
@@ -125,5 +124,5 @@ def _warning_of_strings(compare: Callable[[KeyValue, object], bool]) -> Callable
 # Programs rely on getting protobuf's message, which cannot have a subclass. The class is from our own descriptor pool,
 # so this does not change the messages of other etcd libraries.
 KeyValue.__repr__ = KeyValue.__str__ = _describe  # type: ignore[assignment,method-assign]
-KeyValue.__eq__ = _warning_of_strings(KeyValue.__eq__)  # type: ignore[assignment,method-assign]
-KeyValue.__ne__ = _warning_of_strings(KeyValue.__ne__)  # type: ignore[assignment,method-assign]
+KeyValue.__eq__ = _refusing_strings(KeyValue.__eq__)  # type: ignore[assignment,method-assign]
+KeyValue.__ne__ = _refusing_strings(KeyValue.__ne__)  # type: ignore[assignment,method-assign]

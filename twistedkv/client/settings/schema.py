@@ -153,7 +153,7 @@ class _DataclassReader:
 
     def __call__(self, node: SettingNode, default: object = MISSING) -> object:
         """Read an instance. Missing keys keep the values of ``default``, if that is an instance."""
-        members = find_members(node.members(is_record=True), self._has_parts)
+        members = find_members(node.members(fields=self._has_parts), self._has_parts)
         values = _read_all(partial(self._field, node, members, name, default) for name in self._readers)
         try:
             return self._kind(**dict(zip(self._readers, values, strict=True)))
@@ -212,7 +212,7 @@ class _InputBuilder(_ReaderBuilder):
         has_parts = {name: _has_parts(hint) for name, hint in types.items()}
 
         def read(node: SettingNode) -> dict[str, object]:
-            found = find_members(node.members(is_record=True), has_parts)
+            found = find_members(node.members(fields=has_parts), has_parts)
             values = _read_all(partial(readers[name], member) for name, member in found.items())
             return _required_sections(kind) | dict(zip(found, values, strict=True))
 

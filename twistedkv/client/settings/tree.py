@@ -3,7 +3,7 @@
 import json
 import math
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cache
 from typing import Final
@@ -151,15 +151,15 @@ class SettingNode:
         """Return the text, or the part of a JSON value as it is."""
         return self.text() if self.decoded is _NO_JSON else self.decoded
 
-    def members(self, *, has_leaves: bool = False, is_record: bool = False) -> dict[str, SettingNode]:
+    def members(self, *, has_leaves: bool = False, fields: Collection[str] = ()) -> dict[str, SettingNode]:
         """Return the parts of an object.
 
         Args:
             has_leaves: whether the members have no parts, so that a slash can only be a part of a name.
-            is_record: whether the members are fields, so that older keys may set those that the JSON value lacks.
+            fields: those of a record. Older keys may set those that the JSON value lacks, and other keys are unknown.
         """
         keys = {path: node.as_leaf() for path, node in self.paths.items()} if has_leaves else self.children
-        return self._merged(dict, keys, is_record=is_record) if self.has_value else keys
+        return self._merged(dict, keys, set(map(_normalized, fields))) if self.has_value else keys
 
     def items(self) -> dict[str, SettingNode]:
         """Return the parts of a list by their index, in order. Keys whose name is not a number are ignored."""
@@ -168,7 +168,7 @@ class SettingNode:
             items = self._merged(list, items)
         return {index: items[index] for index in sorted(items, key=int)}
 
-    def _merged(self, kind: type, keys: dict[str, SettingNode], *, is_record: bool = False) -> dict[str, SettingNode]:
+    def _merged(self, kind: type, keys: dict[str, SettingNode], fields: Collection[str] = ()) -> dict[str, SettingNode]:
         """Return the parts of the JSON value, which the keys below this one override, unless they are older."""
         content = self._json()
         if kind is dict and isinstance(content, dict):
@@ -178,7 +178,7 @@ class SettingNode:
         elif not keys:
             raise self.invalid(f"expected a JSON {'array' if kind is list else 'object'}")
         elif self.has_empty_value:
-            parts, is_record = {}, False
+            parts = {}
         else:
             raise self._conflict_with(next(iter(keys.values())))
         merged = {name: self.part(part) for name, part in parts.items()}
@@ -186,7 +186,9 @@ class SettingNode:
             part = merged.get(name)
             if part and not key.has_value:
                 key = replace(key, decoded=part.decoded, revision=self.revision)
-            elif not (key.has_content_of(part) if part else is_record):
+            elif fields and _normalized(name) not in fields:
+                continue
+            elif not (key.has_content_of(part) if part else fields and not self.has_empty_value):
                 for each in key, *key.paths.values():
                     if each.stored is not None and each.revision < self.revision:
                         raise self._conflict_with(each)
@@ -284,7 +286,7 @@ def _agreeing(name: str, spellings: list[SettingNode]) -> SettingNode:
         is_part = other.stored is None and other.has_value and not other.paths
         is_overridden = is_part and chosen.stored is not None and other.revision <= chosen.revision
         if not is_overridden and not other.has_content_of(chosen):
-            raise other.conflict(f"{chosen.key!r} sets the field {name} to another value; keep only one spelling")
+            raise other.conflict(f"{chosen.key!r} has other content for the field {name}; keep only one spelling")
     return chosen
 
 

@@ -152,7 +152,8 @@ class Channel:
         self.write_batch = WriteBatch(reactor)
         self.refusals = RefusalCache(reactor)
         self.cleanup = CleanupQueue(reactor)
-        self.lease_ids: set[int] = set()  # The leases that this channel has granted, and renews.
+        # Each lease that this channel renews, with its keys in the queues of locks and elections.
+        self.lease_keys: dict[int, set[bytes]] = {}
         self.local_locks = NamedLocks()  # They order the callers of Lock.acquire that would use the same key.
         self._pacer = RetryPacer(reactor, self.random)
         self._login = (user, password) if user else None

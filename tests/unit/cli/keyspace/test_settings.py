@@ -178,6 +178,7 @@ class SettingsTests(ChangeCase):
                 ([dict[str, dict], outer, Any], {"": {"a": {"p": 1, "q": 2}}, "/a/p": 9}, {"a": {"p": 9, "q": 2}}),
                 ([record, record | str], {"/p": 1, "": {"q": 2}}, {"p": 1, "q": 2}),
                 ([record], {"/p": 1, "": {"p": 2}}, None),
+                ([record], {"/note": 1, "": {"p": 2, "note": 2}}, {"p": 2, "q": 0}),
                 ([outer], {"/a/p": 1, "": {"a": {"q": 2}}}, {"a": {"p": 1, "q": 2}}),
                 ([outer], {"/a/p": 1, "": {"a": {"p": 2}}}, None),
                 ([outer], {"/a/p": 1, "": {"a": None}}, None),
