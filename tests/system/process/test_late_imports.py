@@ -52,6 +52,7 @@ _LOADING_BY_NAME = {
     "api/rest/site.py": "on import",
     "app/process/lateimports.py": "at the start",
     "cli/command.py": "before the command runs",
+    "cli/completion.py": "a short command",
     "cli/manual/pages.py": "a short command",
     "client/__init__.py": "for import statements",
     "client/greenlets.py": "only in applications with gevent",
@@ -92,8 +93,9 @@ def _imported_by_functions(module: str) -> set[str]:
 
 
 def _still_missing(loaded: set[str]) -> set[str]:
-    ours = {name for name in loaded if name.startswith("twistedkv.")} - {"twistedkv.cli.completion"}
-    return set().union(*map(_imported_by_functions, ours)) - loaded
+    completion = {"twistedkv.cli.completion"}  # It runs in place of a command, and never beside one.
+    ours = {name for name in loaded if name.startswith("twistedkv.")} - completion
+    return set().union(*map(_imported_by_functions, ours)) - loaded - completion
 
 
 class _MemberFromCopy(TwistedkvProcess):

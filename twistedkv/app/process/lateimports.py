@@ -27,7 +27,6 @@ LATE_IMPORTS: Final = {
     ".app.repair.integrity": ".storage.sql.checks.tables",
     ".app.service": ".app.member.assembly .app.member.client .client.transport.channel",
     ".cli.admin.certs": ".app.pki.files.directory .app.pki.files.issuing .app.pki.files.signing",
-    ".cli.arguments": ".text.plurals",
     ".cli.command": ".gocompat.forms difflib unicodedata",
     ".cli.connections.target": ".cli.files .cli.terminal",
     ".cli.encoding": ".text.printable ctypes rich.cells",
