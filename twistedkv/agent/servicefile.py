@@ -3,7 +3,6 @@
 The file is read as YAML's nodes, not as Python's values: each node knows its line, and ``1.10`` and ``no`` stay text.
 """
 
-import codecs
 import os
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -23,8 +22,9 @@ from twistedkv.agent.messages import say
 from twistedkv.client.discovery.checks import Check, in_thread
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.registration import RegistrationSpec
+from twistedkv.files.decoding import DecodingError, decode_text
 from twistedkv.files.home import expand_home
-from twistedkv.files.lines import control_character_line, undecodable_line
+from twistedkv.files.lines import control_character_line
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.keyspace.yamlloader import LOADER, YAMLNode, load_nodes
 from twistedkv.scheduling.reactor import Reactor
@@ -43,12 +43,6 @@ _REST_S: Final = 3.0  # A file that is written in place, perhaps by a slow scrip
 # appears.
 _RETRY_S: Final = 5.0
 
-_ENCODINGS: Final = {  # UTF-32 comes first, because its byte order mark begins with that of UTF-16.
-    codecs.BOM_UTF32_LE: "utf-32",
-    codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-}
 _BOOLEANS: Final = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 _NULL: Final = "tag:yaml.org,2002:null"
 _MERGE: Final = "tag:yaml.org,2002:merge"
@@ -100,7 +94,7 @@ class _Version:
     @property
     def has_ending(self) -> bool:
         """Whether the content ends with a whole line, or as JSON does."""
-        return self.content.rstrip(b"\0").endswith((b"\n", b"}", b"]"))  # UTF-16 and UTF-32 add zero bytes.
+        return self.content.rstrip(b"\0").endswith((b"\n", b"}", b"]"))  # UTF-16 adds zero bytes.
 
 
 class ServiceFile:
@@ -205,7 +199,9 @@ class ServiceFile:
 
     def _parse(self, content: bytes) -> list[RegistrationSpec]:
         try:
-            return _specs(_document(_decoded(content)), self._path.parent)
+            return _specs(_document(decode_text(content)), self._path.parent)
+        except DecodingError as error:
+            raise ServiceFileError(f"{self._path}:{error.line}: {error.problem}") from None
         except _LineError as error:
             raise ServiceFileError(f"{self._path}:{error.line}: {error}") from None
 
@@ -217,14 +213,6 @@ def instance_with_port(name: str, address: str, **fields: Any) -> Instance:
     if instance.port is None:
         raise ValueError(f"{instance.address} has no port; write it as in {instance.address}:8080")
     return instance
-
-
-def _decoded(content: bytes) -> str:
-    encoding = next((name for mark, name in _ENCODINGS.items() if content.startswith(mark)), "utf-8-sig")
-    try:
-        return content.decode(encoding)
-    except UnicodeDecodeError as error:
-        raise _LineError(undecodable_line(error), "this is not UTF-8; save the file as UTF-8") from None
 
 
 def _document(text: str) -> Node:

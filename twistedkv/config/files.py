@@ -6,7 +6,6 @@ A file in TOML is flat. In YAML some options are in groups, and durations are wh
 
 import re
 import tomllib
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -15,7 +14,8 @@ from twisted.logger import Logger
 
 from twistedkv.config.sources import ConfigError, Option, Options, nearest, one_line
 from twistedkv.config.types import BOOL, DURATION
-from twistedkv.files.lines import control_character_line, toml_problem, undecodable_line
+from twistedkv.files.decoding import DecodingError, decode_text
+from twistedkv.files.lines import control_character_line, toml_problem
 
 _SIDE: Final = (
     *("cert-file", "key-file", "client-cert-file", "client-key-file"),
@@ -107,16 +107,12 @@ def read_file(options: Options, file_name: str) -> dict[str, str]:
 
 
 def _read(file_name: str) -> str:
-    """The text of a file, in UTF-8, or in the encoding that its byte order mark names."""
     try:
-        content = Path(file_name).read_bytes()
-        return content.decode("utf-16" if content.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig")
+        return decode_text(Path(file_name).read_bytes())
     except OSError as error:
         raise ConfigError(f"cannot read the configuration file {file_name}: {error.strerror}") from error
-    except UnicodeDecodeError as error:
-        raise ConfigError(
-            f"the configuration file {file_name} is not UTF-8 at line {undecodable_line(error)}"
-        ) from error
+    except DecodingError as error:
+        raise ConfigError(f"cannot read the configuration file {file_name}: {error}") from error
 
 
 def _typed(value: object, option: Option) -> object:

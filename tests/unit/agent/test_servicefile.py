@@ -109,7 +109,7 @@ class ReadingTests(Case):
             (WEB + "    checks:\n    - {command: a, name: b}\n    - {command: c, name: b}\n", 6, "'b'"),
             (WEB + "    checks:\n    - {url: 'https://a', cacert: ca.pem}\n", 5, str(self.path.parent / "ca.pem")),
             (WEB + "---\n" + WEB, 5, "document"),
-            (WEB + "    tags: [\0]\n", 4, "control"),
+            (WEB + "    tags: [\x07]\n", 4, "control"),
             ((WEB + "    tags: [zürich]\n").encode("latin-1"), 4, "UTF-8"),
             ("services:\n- &a {<<: *a}\n", 2, "itself"),
             ("[" * 100 + "]" * 100, 1, "deep"),

@@ -19,7 +19,7 @@ from twistedkv.agent.templates.functions import TemplateFunctions
 from twistedkv.agent.templates.lines import END_LINE, end_line, with_whole_lines
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.errors import KVError
-from twistedkv.files.lines import undecodable_line
+from twistedkv.files.decoding import DecodingError, decode_text
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.text.printable import printable
 
@@ -133,15 +133,13 @@ class _Files(BaseLoader):
         if str(path) not in self.sources:
             self.stamps.setdefault(path, _Stamp.of(path))  # Take the stamp before reading, so that no edit is missed.
             try:
-                content = path.read_bytes()
-                is_utf16 = content.startswith((b"\xff\xfe", b"\xfe\xff"))
-                self.sources[str(path)] = content.decode("utf-16" if is_utf16 else "utf-8-sig")
+                self.sources[str(path)] = decode_text(path.read_bytes())
             except FileNotFoundError as error:
                 raise TemplateNotFound(str(path), f"cannot read {path}: {error.strerror}") from None
             except OSError as error:
                 raise CommandError(f"cannot read {path}: {error.strerror}") from None
-            except UnicodeDecodeError as error:
-                raise CommandError(f"{path}:{undecodable_line(error)}: this line is not text in UTF-8") from None
+            except DecodingError as error:
+                raise CommandError(f"{path}:{error.line}: {error.problem}") from None
         return self.sources[str(path)]
 
     def location_of(self, error: Exception) -> str:
