@@ -218,8 +218,10 @@ class TransferTests(FolderCase):
         self.assertRaises(ValueError, json.loads, Path(path).read_text())
         self.choose("Import")
         self.dialog().get_by_label("File", exact=True).set_input_files(path)
+        expect(self.planned).to_have_text(["a/a/1", "a/a/2"])
+        self.dialog().get_by_label("Destination folder").fill("")
         expect(self.dialog()).to_contain_text("2 unchanged")
-        self.dialog().get_by_label("Source folder").fill("a/")
+        self.dialog().get_by_label("Source folder").fill("a")
         self.dialog().get_by_label("Destination folder").fill("b")
         expect(self.planned).to_have_text(["b/1", "b/2"])
         self.assertEqual(self.data(), pairs)
@@ -227,6 +229,15 @@ class TransferTests(FolderCase):
         self.assertEqual(self.data(), pairs | {"b/1": MARKUP, "b/2": "ü"})
         self.undo()
         self.assertEqual(self.data(), pairs)
+
+    def test_import_with_a_format(self):
+        self.open_folder("a/", {"a/host": "old"})
+        self.choose("Import")
+        self.choose_file("app.conf", "[db]\nport = '1' ; new\n")
+        expect(self.dialog()).to_contain_text("--format")
+        self.dialog().get_by_label("Format").select_option("ini")
+        self.finish("Import 1 key")
+        self.assertEqual(self.data(), {"a/host": "old", "a/db/port": "1"})
 
     def test_import_after_a_change(self):
         """An import does not overwrite what was written after its preview."""

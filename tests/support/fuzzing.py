@@ -38,7 +38,9 @@ from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.gocompat.jsonparse import JSONError
 from twistedkv.gocompat.sizes import parse_bytes
 from twistedkv.keyspace.consulkeys import SESSIONS
-from twistedkv.keyspace.records import RecordError, read_records
+from twistedkv.keyspace.formats import FORMATS
+from twistedkv.keyspace.parsing import RecordError
+from twistedkv.keyspace.records import ImportSource
 from twistedkv.keyspace.timeparse import parse_time, time_text
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.certificates_pb2 import Invitation
@@ -316,16 +318,17 @@ def _import_seeds() -> list[bytes]:
         b'[{"Key": "a/", "Flags": 0, "Value": null}, {"key": "a/b", "flags": 0, "value": "MjU="}]',
         b'{"a": "\\u00fc", "/b": {"c": [1, true]}}',
         b"- key: a\n  value: !!binary |\n    /w==\n- {key: b, flags: 0, value: MjU=}\n",
-        b"a: &a {x: 1, y: [p]}\nb:\n  <<: *a\n  z: 'q'\n---\nc: >\n  d\n",
+        b"a: &a {x: 1, y: [p]}\nb:\n  <<: *a\n  z: 'q'\nc: >\n  d\n",
         b"# note\nexport A=x y # note\nB='$A'\nC=\"1\\n2\"\n",
+        b'[a] ; note\nb = "c\\"" # note\nd\ne: \'f\'\n[g]\n  h = 1\\\n  \\u00fc\n',
         "A=1\r\n".encode("utf-16"),
     ]
 
 
 def _read_import(data: bytes) -> None:
-    for nested in (None, "keys", "values"):
+    for options in ({"nested": "keys"}, {"nested": "values"}, *({"format": name} for name in FORMATS)):
         with suppress(RecordError):
-            list(read_records(io.BufferedReader(io.BytesIO(data)), nested=nested))
+            list(ImportSource(**options).records(io.BytesIO(data), lambda text: None))
 
 
 # --- command lines ---------------------------------------------------------------------------------------------------

@@ -103,21 +103,12 @@ def use_installed_member() -> str:
     if not os.access(layout.CONFIG_FILE, os.R_OK) or any(name.startswith(_PREFIXES) for name in os.environ):
         return ""
     if os.access(layout.S3_VARIABLES_FILE, os.R_OK) and os.environ.keys().isdisjoint(_AWS_LOGINS):
+        from twistedkv.files.environment import parse_environment  # slow to import
+
         with as_command_error(ValueError, text=f"{layout.S3_VARIABLES_FILE}: {{}}"):
-            for name, text in _s3_variables(layout.S3_VARIABLES_FILE.read_bytes()).items():
+            for name, text in parse_environment(layout.S3_VARIABLES_FILE.read_bytes()).items():
                 os.environ.setdefault(name, text)
     return str(layout.CONFIG_FILE)
-
-
-def _s3_variables(data: bytes) -> dict[str, str]:
-    """The variables as the service gets them. A file with shell syntax is read as in 1.1."""
-    from twistedkv.files.environment import parse_environment  # slow to import
-    from twistedkv.keyspace.syntax import read_variables
-
-    try:
-        return parse_environment(data)
-    except ValueError:
-        return dict(read_variables(data.decode("utf-8-sig")))
 
 
 def _read_settings(config_file: str) -> dict[str, RawSetting]:

@@ -20,6 +20,14 @@ class DecodingError(ValueError):
         super().__init__(f"line {line}: {self.problem}")
 
 
+def is_text_encoding(name: str) -> bool:
+    """Whether this names a codec for text files. Python also has others, such as hex, idna and punycode."""
+    try:
+        return bool(b"\xff".decode(name, "replace"))  # Depending on the version, punycode fails or drops the byte.
+    except LookupError, ValueError:
+        return False
+
+
 def decode_text(data: bytes) -> str:
     """The text of a whole file. Raises DecodingError."""
     return "".join(decode_pieces([data]))

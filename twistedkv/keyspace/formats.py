@@ -1,78 +1,84 @@
-"""Names the formats that ``import`` does not read, so that the error can say what to do with such a file."""
+"""Opens a file for ``import`` in the format that its name or ``--format`` says."""
 
+import io
 import re
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Iterator
+from functools import partial
+from pathlib import PurePath
+from tempfile import SpooledTemporaryFile
+from typing import Any, BinaryIO, Final, TextIO
 
-from twistedkv.keyspace.parsing import RecordError
+from twistedkv.files.decoding import DecodingError, decode_pieces
+from twistedkv.keyspace.ini import read_ini
+from twistedkv.keyspace.parsing import ParsedItem, RecordError
+from twistedkv.keyspace.settings import read_properties, read_toml, read_variables
+from twistedkv.keyspace.syntax import CHUNK, read_json, read_yaml
 
-_CONVERT: Final = "convert it to JSON, YAML, TOML, INI or lines of NAME=value"
-_RESTORE: Final = "restore it with `tkv snapshot restore`, start a member on the result, and run `tkv export` there"
-
-
-@dataclass(frozen=True, slots=True)
-class _Foreign:
-    """A file format that ``import`` does not read.
-
-    Attributes:
-        start: matches the beginning of such a file.
-    """
-
-    name: str
-    advice: str
-    start: bytes
-    suffixes: tuple[str, ...] = ()
-
-    def refusal(self) -> RecordError:
-        return RecordError(f"the file is {self.name}, which import does not read; {self.advice}")
-
-
-# No file that can be imported begins like one of these.
-_CERTAIN: Final = (
-    _Foreign("compressed with gzip", "unpack it with gunzip, or use `tkv snapshot restore` for a backup", rb"\x1f\x8b"),
-    _Foreign("compressed with bzip2", "unpack it with bunzip2", rb"BZh\d1AY&SY"),
-    _Foreign("compressed with xz", "unpack it with unxz", rb"\xfd7zXZ"),
-    _Foreign("compressed with zstd", "unpack it with unzstd", rb"\x28\xb5\x2f\xfd"),
-    _Foreign("a ZIP archive or a spreadsheet", f"unpack it, or {_CONVERT}", rb"PK\x03\x04"),
-    _Foreign("a tar archive", "unpack it", rb"(?s).{257}ustar[\0 ]{1,2}\0?[\0\d]"),
-    _Foreign("a snapshot of etcd", _RESTORE, rb"(?s).{16}\xed\xda\x0c\xed"),
-    _Foreign("a snapshot or another SQLite database", _RESTORE, rb"SQLite format 3\0"),
-    _Foreign("an encrypted snapshot", _RESTORE, rb"twistedkv encrypted \d+\n"),
-    _Foreign("binary data", f"if it is a snapshot or a backup, {_RESTORE}", rb"[^\0]*\0"),
-    _Foreign("XML or HTML", _CONVERT, rb"\s*<(\?xml|!--|!(?i:doctype)|[A-Za-z][\w:.-]*(/?>(?!:)|\s))", (".xml",)),
-)
-# Simple files of these formats are also valid as YAML or .env.
-_LIKELY: Final = (
-    _Foreign(
-        "HCL",
-        _CONVERT,
-        rb'(?ms).*?^[\w-]+([ \t]+"[^"\n]*")*[ \t]*(=[ \t]*)?\{[ \t\r]*$',
-        (".hcl", ".tf", ".tfvars", ".nomad"),
+FORMATS: Final = ("json", "yaml", "toml", "ini", "cnf", "python-ini", "properties", "env")
+_SUFFIXES: Final = {
+    **{name: name for name in FORMATS},
+    "jsonc": "json",
+    "jsonl": "json",
+    "ndjson": "json",
+    "yml": "yaml",
+    "cfg": "ini",
+}
+_MAX_TEXT_IN_MEMORY: Final = 48 << 20  # This is the most that an upload in the console can take in UTF-8.
+_JSON_OBJECTS: Final = re.compile(r"\s*(?:\[\s*)?(?:[{\]]|\Z)")
+_YAML_LIST: Final = re.compile(r"(?:\s|#.*|---)*+-\s")
+# These patterns only explain why a file is not text.
+_BINARY_FILES: Final = {
+    rb"\x1f\x8b|BZh\d|\xfd7zXZ|\x28\xb5\x2f\xfd|PK\x03\x04": "the file is compressed; unpack it",
+    rb"(?s)SQLite format 3|twistedkv encrypted \d|.{16}\xed\xda\x0c\xed": (
+        "the file is a snapshot; run `tkv snapshot restore`, start a member on the result, and run `tkv export` there"
     ),
-    _Foreign(
-        "CSV",
-        'convert it to JSON records such as {"key": "a", "value": "1"}',
-        rb"[^\n:=#]+([,;\t])[^\n:=]*\n[^\n]*\1",
-        (".csv", ".tsv"),
-    ),
-)
+}
 
 
-def refuse_foreign(head: bytes, suffix: str) -> None:
-    """Refuse a file by its first bytes, or by the suffix of its name.
-
-    Raises:
-        RecordError: it has another format.
-    """
-    _refuse(_CERTAIN, head, suffix)
-
-
-def explain_failure(head: bytes, suffix: str) -> None:
-    """Like :func:`refuse_foreign`, for a file that could not be parsed."""
-    _refuse(_LIKELY, head, suffix)
+def format_of(name: str) -> str | None:
+    """The format that a file's name stands for."""
+    parts = PurePath(name).name.lower().split(".")
+    if parts == ["my", "ini"]:  # This is my.cnf on Windows.
+        return "cnf"
+    return (_SUFFIXES.get(parts[-1]) if len(parts) > 1 else None) or ("env" if "env" in parts else None)
 
 
-def _refuse(formats: tuple[_Foreign, ...], head: bytes, suffix: str) -> None:
-    for candidate in formats:
-        if suffix in candidate.suffixes or re.match(candidate.start, head):
-            raise candidate.refusal() from None
+def read_items(file: BinaryIO, file_format: str | None, encoding: str) -> Iterator[ParsedItem]:
+    """Parse a file. Without a format, it must be JSON, or the list in YAML that ``export`` writes."""
+    with io.TextIOWrapper(SpooledTemporaryFile(_MAX_TEXT_IN_MEMORY), "utf-8") as text:
+        try:
+            text.buffer.writelines(map(str.encode, decode_pieces(iter(partial(file.read, CHUNK), b""), encoding)))
+        except DecodingError as error:
+            file.seek(0)
+            head = file.read(CHUNK)
+            binary = next((advice for start, advice in _BINARY_FILES.items() if re.match(start, head)), None)
+            raise RecordError(binary or f"{error}, or name its encoding with --encoding") from None
+        text.seek(0)
+        settings: list[dict[str, Any]] = []
+        match file_format:
+            case None:
+                yield from _read_unnamed(text)
+            case "json":
+                yield from read_json(text)
+            case "yaml":
+                yield from read_yaml(text)
+            case "toml":
+                yield ParsedItem(read_toml(text.read()), "the file")
+            case "properties":
+                settings = [dict(read_properties(text.read()))]
+            case "env":
+                settings = [dict(read_variables(text.read()))]
+            case _:
+                settings = read_ini(text.read(), file_format)
+        yield from (ParsedItem(content, "the file", has_types=False) for content in settings)
+
+
+def _read_unnamed(text: TextIO) -> Iterator[ParsedItem]:
+    start = text.read(CHUNK)
+    text.seek(0)
+    if _JSON_OBJECTS.match(start):
+        return read_json(text)
+    if _YAML_LIST.match(start):
+        return read_yaml(text)
+    advice = f"name its format with --format: {', '.join(FORMATS)}"
+    raise RecordError(f"it is neither an object in JSON nor the output of `export` or `get -w json`; {advice}")

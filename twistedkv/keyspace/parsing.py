@@ -1,14 +1,25 @@
 """The types and constants that the parsers of ``import`` share."""
 
+import re
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 # These look like indentation or are invisible, but YAML and Java's properties read them as text.
-UNICODE_SPACE: Final = r"[\xa0\u1680\u2000-\u200b\u202f\u205f\u2060\u3000\ufeff]"
-WRONG_INDENTATION: Final = "is indented with a full-width, no-break or other Unicode space; use ordinary spaces"
+UNICODE_SPACE: Final = re.compile(r"[\xa0\u1680\u2000-\u200b\u202f\u205f\u2060\u3000\ufeff]")
+WRONG_INDENTATION: Final = "it is indented with a full-width, no-break or other Unicode space; use ordinary spaces"
 
 type Warn = Callable[[str], None]
 """A function that is called with a warning wherever the keys may differ from what the file's author has meant."""
+
+
+class ParsedItem(NamedTuple):
+    """An item of the file's outermost list, or a whole document that is not a list."""
+
+    content: Any
+    where: str  # The item's position in the file, for messages.
+    is_listed: bool = False
+    source: str = ""  # The item's text, if it is JSON.
+    has_types: bool = True  # Whether the syntax distinguishes strings from numbers.
 
 
 class Unquoted(str):
@@ -19,3 +30,7 @@ class Unquoted(str):
 
 class RecordError(ValueError):
     """The file is invalid; the message says where."""
+
+
+def repeated_name(first_line: int, line: int) -> RecordError:
+    return RecordError(f"line {line} repeats a name of line {first_line}; join the two, or remove one")

@@ -1,28 +1,22 @@
-"""The files of ``export`` and ``import``: JSON or YAML lists with one record for each key.
+"""The keys that ``import`` takes from a file: an export of twistedkv, etcd or Consul, or settings.
 
-A record has ``key`` and ``value`` as text, and ``lease`` if the key has one. Bytes that are not UTF-8 are encoded as
-Base64: in JSON as ``key_base64`` and ``value_base64``, in YAML with the tag ``!!binary``. These lists are read and
-written in pieces, so they can have any size.
-
-``import`` also reads the records of etcd and Consul, mappings of keys to values, and files of settings.
+Lists of records are read in pieces, so they can have any size.
 """
 
 import base64
-import io
 import json
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import chain, islice
-from typing import Any, Final
+from typing import Any, BinaryIO, Final
 
 from twistedkv.keyspace.consulkeys import ATTRIBUTES, MAX_FLAGS, KeyAttributes
+from twistedkv.keyspace.formats import format_of, read_items
 from twistedkv.keyspace.losses import ImportLosses
-from twistedkv.keyspace.parsing import RecordError, Warn
-from twistedkv.keyspace.syntax import ParsedItem, members, read_items
+from twistedkv.keyspace.parsing import ParsedItem, RecordError, Warn
+from twistedkv.keyspace.syntax import members
 from twistedkv.pb.kv_pb2 import KeyValue
-
-__all__ = ["ExportFormat", "RecordError", "json_format", "read_records", "yaml_format"]
 
 _KEY_FIELDS: Final = {"key", "key_base64"}
 _VALUE_FIELDS: Final = {"value", "value_base64"}
@@ -37,76 +31,50 @@ _RESPONSE_FIELDS: Final = {"header", "kvs", "more", "count"}  # The fields of a 
 
 
 @dataclass(frozen=True, slots=True)
-class ExportFormat:
-    """How to write a record, and the text before, between and after the records."""
-
-    begin: str
-    between: str
-    end: str
-    write: Callable[[KeyValue], str]
-
-
-def json_format() -> ExportFormat:
-    """A JSON array with one record on each line."""
-
-    def write(pair: KeyValue) -> str:
-        record = {**_json_text("key", pair.key), **_json_text("value", pair.value), **_lease(pair)}
-        return json.dumps(record, ensure_ascii=False)
-
-    return ExportFormat("[\n", ",\n", "\n]\n", write)
-
-
-def yaml_format() -> ExportFormat:
-    import yaml
-
-    dumper = getattr(yaml, "CSafeDumper", yaml.SafeDumper)  # The dumper in C exists if PyYAML was built with libyaml.
-
-    def write(pair: KeyValue) -> str:
-        record = {"key": _text_or_bytes(pair.key), "value": _text_or_bytes(pair.value), **_lease(pair)}
-        text: str = yaml.dump([record], Dumper=dumper, allow_unicode=True, sort_keys=False, width=1 << 30)
-        return text
-
-    return ExportFormat("", "", "", write)
-
-
-def read_records(
-    file: io.BufferedReader,
-    name: str = "",
-    nested: str | None = None,
-    warn: Warn = lambda text: None,
-    rename: Callable[[bytes], bytes | None] = lambda key: key,
-) -> Iterator[KeyValue]:
-    """The keys and values in a file. ``lease`` is 1 if the key had a lease.
-
-    A key with Consul's flags is followed by the key in which agents look for them.
+class ImportSource:
+    """How to read a file, and which of its keys to import.
 
     Args:
-        name: the name of the file, which decides for the few texts that are valid in two syntaxes.
+        old, new: a prefix and its replacement. Keys without the prefix are skipped.
         nested: whether the objects in a JSON mapping are "keys" or "values". None refuses them where both are likely.
-        rename: returns the key for a name in the file, or None to skip it.
-
-    Raises:
-        RecordError: the file is invalid. This may be known only after its last record.
+        format: one of ``FORMATS``. By default, the file's name decides.
     """
-    try:
-        items = read_items(file, name, warn)
-        first = list(islice(items, 2))
-        reader = _Reader(nested, warn, has_one_item=len(first) == 1 and not name.lower().endswith(_JSON_LINES))
-        for item in chain(first, items):
-            try:
-                for record in reader.read(item):
-                    if (key := rename(record.key)) is not None:
-                        record.key = key
-                        yield record
-                        if reader.flags:
-                            yield KeyValue(key=ATTRIBUTES + key, value=KeyAttributes(reader.flags).encoded())
-            except UnicodeEncodeError as error:
-                raise RecordError(f"{item.where} has an invalid character: {error}") from None
-    except RecursionError:
-        raise RecordError("the file is nested too deeply") from None
-    if reader.lacks_values:  # Importing such a file would erase the values of existing keys.
-        raise RecordError("the file has keys, but no values; run `get` without --keys-only")
-    reader.losses.report(warn)
+
+    name: str = ""
+    old: bytes = b""
+    new: bytes = b""
+    nested: str | None = None
+    format: str | None = None
+    encoding: str = "UTF-8"
+
+    def records(self, file: BinaryIO, warn: Warn) -> Iterator[KeyValue]:
+        """The keys to import, under their new names. ``lease`` is 1 if the key had a lease.
+
+        A key with Consul's flags is followed by the key in which agents look for them.
+
+        Raises:
+            RecordError: the file is invalid. This may be known only after its last record.
+        """
+        try:
+            items = read_items(file, self.format or format_of(self.name), self.encoding)
+            first = list(islice(items, 2))
+            has_one_item = len(first) == 1 and not self.name.lower().endswith(_JSON_LINES)
+            reader = _Reader(self.nested, warn, has_one_item=has_one_item)
+            for record in chain.from_iterable(map(reader.read, chain(first, items))):
+                if record.key.startswith(self.old):
+                    record.key = self.new + record.key[len(self.old) :]
+                    if not record.key:
+                        raise RecordError("the name of a key would be empty; add a prefix with --to")
+                    yield record
+                    if reader.flags:
+                        yield KeyValue(key=ATTRIBUTES + record.key, value=KeyAttributes(reader.flags).encoded())
+        except UnicodeEncodeError:
+            raise RecordError("an escape from \\ud800 to \\udfff lacks the other half of its pair") from None
+        except RecursionError:
+            raise RecordError("the file is nested too deeply") from None
+        if reader.lacks_values:  # Importing such a file would erase the values of existing keys.
+            raise RecordError("the file has keys, but no values; run `get` without --keys-only")
+        reader.losses.report(warn)
 
 
 class _Reader:
@@ -117,7 +85,6 @@ class _Reader:
         self._warn = warn
         self._has_one_item = has_one_item
         self._has_warned = False
-        self._is_encoded: bool | None = None  # Whether records of etcd or Consul are still in Base64.
         self._names: set[str | bytes] = set()  # The names in the previous mapping of a list.
         # Whether all records of etcd so far lack a value, which etcd omits if it is empty. None before the first such
         # record.
@@ -153,7 +120,6 @@ class _Reader:
             raise RecordError(f"{item.where} has only the number of keys; run `get` without --count-only")
         if _is_set(item.content.get("more")):
             raise RecordError(f"{item.where} has only some of the keys; run `get` without --limit")
-        self._is_encoded = True
         for pair in pairs:
             if not isinstance(pair, dict):
                 raise RecordError(f"{item.where} has something other than keys and values in kvs")
@@ -165,18 +131,10 @@ class _Reader:
             encoded = ("key", "value")
             self.lacks_values = self.lacks_values is not False and "value" not in fields
         elif "flags" in fields:  # This is a record of Consul.
-            encoded, self.flags = ("value",), _flags(fields["flags"], item, self._warn)
-        if encoded and self._is_encoded is None:  # People decode such records with jq, and keep the other fields.
-            text = fields.get(encoded[0]) or ""
-            if encoded == ("value",) and _is_ambiguous(text):
-                raise RecordError(
-                    f'cannot tell whether the value of {item.where} is base64; remove "flags" from all records, '
-                    'and rename "value" to "value_base64" if the values are base64'
-                )
-            self._is_encoded = _decoded(text) is not None if text else None
+            encoded, self.flags = ("value",), _flags(fields["flags"], item)
         if encoded and fields.get("value") is None:
             fields = {**fields, "value": ""}
-        key, value = (_field(fields, name, item, name in encoded and self._is_encoded) for name in ("key", "value"))
+        key, value = (_field(fields, name, item, name in encoded) for name in ("key", "value"))
         return KeyValue(key=key, value=value, lease=int(_is_set(fields.get("lease"))))
 
     def _mapping(self, item: ParsedItem) -> Iterator[KeyValue]:
@@ -218,9 +176,10 @@ class _Reader:
 def _is_response(content: dict[Any, Any]) -> bool:
     """Whether this is a response of etcd, as ``-w json`` and the gateway print it."""
     header = content.get("header")
-    if isinstance(header, dict) and not header.keys().isdisjoint(("cluster_id", "clusterId", "revision")):
+    fields = header.keys() if isinstance(header, dict) else set()
+    if not fields.isdisjoint(("cluster_id", "clusterId")):
         return True
-    return isinstance(content.get("kvs"), list) and content.keys() <= _RESPONSE_FIELDS
+    return content.keys() <= _RESPONSE_FIELDS and ("revision" in fields or isinstance(content.get("kvs"), list))
 
 
 def _record_fields(item: ParsedItem) -> dict[Any, Any] | None:
@@ -238,13 +197,14 @@ def _has_record_field(content: dict[Any, Any]) -> bool:
     return any(name.lower() in _KEY_FIELDS | _VALUE_FIELDS for name in content)
 
 
-def _field(fields: dict[Any, Any], name: str, item: ParsedItem, is_encoded: bool | None) -> bytes:
+def _field(fields: dict[Any, Any], name: str, item: ParsedItem, is_encoded: bool) -> bytes:
     """The key or the value of a record."""
     if is_encoded or name not in fields:
-        data = _decoded(fields.get(name, fields.get(f"{name}_base64")))
-        if data is None:
-            raise RecordError(f"{item.where} has invalid base64 as a {name}")
-        return data
+        try:
+            return base64.b64decode(fields[name if name in fields else f"{name}_base64"], validate=True)
+        except KeyError, TypeError, ValueError:
+            advice = '; if it is decoded already, keep only "key" and "value"' if is_encoded else ""
+            raise RecordError(f"{item.where} has invalid base64 as a {name}{advice}") from None
     if isinstance(fields[name], str | bytes):
         return _bytes(fields[name])
     if not item.source:
@@ -252,11 +212,10 @@ def _field(fields: dict[Any, Any], name: str, item: ParsedItem, is_encoded: bool
     return {name.lower(): written for name, _, written in members(item.source)}[name].encode()
 
 
-def _flags(value: object, item: ParsedItem, warn: Warn) -> int:
+def _flags(value: object, item: ParsedItem) -> int:
     text = str(value) if _is_set(value) else "0"
     if not re.fullmatch(r"[0-9]{1,20}", text) or int(text) > MAX_FLAGS:
-        warn(f"the flags of {item.where} are ignored, because they are not a number from 0 to {MAX_FLAGS}")
-        return 0
+        raise RecordError(f"the flags of {item.where} are not a number from 0 to {MAX_FLAGS}")
     return int(text)
 
 
@@ -271,34 +230,5 @@ def _bytes(value: object) -> bytes:
     return (value if isinstance(value, str) else json.dumps(value)).encode()
 
 
-def _decoded(text: Any) -> bytes | None:
-    try:
-        return base64.b64decode(text, validate=True)
-    except TypeError, ValueError:
-        return None
-
-
-def _is_ambiguous(text: Any) -> bool:
-    """Whether this may be a word, such as ``true`` or ``8080``, or else binary data in Base64."""
-    data = _decoded(text)
-    return data is not None and isinstance(_text_or_bytes(data), bytes) and not _bytes(text).endswith(b"=")
-
-
 def _is_set(number: object) -> bool:
     return bool(number) and number not in ("0", "null", "false")
-
-
-def _json_text(name: str, data: bytes) -> dict[str, str]:
-    text = _text_or_bytes(data)
-    return {name: text} if isinstance(text, str) else {f"{name}_base64": base64.b64encode(text).decode()}
-
-
-def _text_or_bytes(data: bytes) -> str | bytes:
-    try:
-        return data.decode()
-    except UnicodeDecodeError:
-        return data
-
-
-def _lease(pair: KeyValue) -> dict[str, int]:
-    return {"lease": pair.lease} if pair.lease else {}

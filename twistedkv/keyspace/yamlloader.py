@@ -18,8 +18,8 @@ LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # Only libyaml ac
 # Ends before a Unicode space that begins a line, or precedes a name, a list item, a comment or the end of the line.
 # A line may begin with a byte order mark, as in files that were concatenated.
 _MISINDENTED: Final = re.compile(
-    rf"(?!\ufeff)(?:(?={UNICODE_SPACE})|[ \t-]*(?={UNICODE_SPACE}.*:(\s|$))"
-    rf"|[ \t]*(?={UNICODE_SPACE}[\s\u200b]*(-\s|#|-?$)))"
+    rf"(?!\ufeff)(?:(?={UNICODE_SPACE.pattern})|[ \t-]*(?={UNICODE_SPACE.pattern}.*:(\s|$))"
+    rf"|[ \t]*(?={UNICODE_SPACE.pattern}[\s\u200b]*(-\s|#|-?$)))"
 )
 _RESOLVER: Final = yaml.resolver.Resolver()
 _KINDS: Final[dict[type, Any]] = {

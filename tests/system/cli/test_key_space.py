@@ -44,7 +44,7 @@ class KeySpaceTests(KeySpaceScenarios, CommandCase):
         leased = '{"key": "a", "value": "x", "lease": 7}'
         self.run_command("import", "--yes", stdin=leased, status=1)
         self.tkv("import", "--yes", "--without-leases", stdin=leased)
-        self.run_command("import", "--yes", stdin=f"a={'x' * 3_000_000}", status=1)
+        self.run_command("import", "--yes", "--format=env", stdin=f"a={'x' * 3_000_000}", status=1)
         self.assertEqual(self.tkv("get", "a"), "")
 
     def test_interrupted_revert(self) -> None:

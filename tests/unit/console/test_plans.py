@@ -5,7 +5,6 @@ from base64 import b64decode
 
 from tests.unit.console.streams import StreamCase, encoded
 from twistedkv.client import methods
-from twistedkv.console.actions.plans.importing import UploadedFile
 from twistedkv.console.sessions import ReadOnlyError
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb import rpc_pb2 as pb
@@ -187,24 +186,15 @@ class PlanTests(StreamCase):
 
 class ImportTests(StreamCase):
     def test_names(self):
-        """Keys go into the open folder, without a doubled slash or a doubled folder."""
-        for source, target, name, expected in (
-            *(("", "/a/", name, "/a/x") for name in ("x", "/x", "a/x", "/a/x")),
-            *(("", "a/", name, "a/x") for name in ("x", "/x", "a/x", "/a/x")),
-            ("", "/a/", "/a/a/x", "/a/a/x"),
-            ("", "/a/", "/a//x", "/a//x"),
-            ("", "/a/", "/ab/x", "/a/ab/x"),
-            ("", "/", "/x", "/x"),
-            ("", "/", "//x", "//x"),
-            ("", "/", "x", "/x"),
-            ("", "", "/x", "/x"),
-            ("", "old-", "old-x", "old-old-x"),
-            ("/b", "/a/", "/b/x", "/a/x"),
-            ("/b/", "/a/", "/b//x", "/a//x"),
-            ("/", "/a/", "/a/x", "/a/a/x"),
-        ):
-            upload = UploadedFile("", b"", source.encode(), target.encode(), None)
-            self.assertEqual(upload.key_for(name.encode()).decode(), expected, (source, target, name))
+        """A key is the destination plus the name in the file, even if the name begins like the destination."""
+        self.last("import", **file_of({"db": {"host": "x"}}, "db/"), nested="keys")
+        self.last("import", **file_of({"/b/x": "1", "/c/x": "2"}, "a/", source="/b/"))
+        self.assertEqual(self.data(), {"db/db/host": "x", "a/x": "1"})
+
+    def test_format_and_encoding(self):
+        file = {"name": "a.txt", "content": "a = '~{3G~}'", "from": "", "to": ""}
+        self.last("import", **file, format="ini", encoding="hz")
+        self.assertEqual(self.data(), {"a": "城"})
 
     def test_keys_that_the_file_lacks_are_kept(self):
         """Stored keys that the file lacks are kept, and the preview names them."""
@@ -213,21 +203,25 @@ class ImportTests(StreamCase):
         self.assertIn("app/l/1", warning["text"])
 
     def test_export_and_import(self):
-        """A folder's export, imported into that folder, restores it."""
+        """A folder's export, imported without a destination, restores it."""
         pairs = {f"/a/{number}": str(number) for number in range(1100)} | {"/a/a/x": "deep", "/a/": "itself"}
         self.write(pairs)
         text = "".join(each["text"] for each in self.lines("export", prefix="/a/"))
         self.write({"/a/1": None, "/a/a/x": "changed"})
-        plan = self.preview("import", **file_of(json.loads(text), "/a/"))
+        plan = self.preview("import", **file_of(json.loads(text), ""))
         self.assertEqual([plan[each] for each in ("created", "changed", "same")], [1, 1, 1100])
         self.last("apply", plan=plan["plan"])
         self.assertEqual(self.data(), pairs)
 
     def test_refused(self):
-        """Nothing is imported if two names would become one key, a name would be empty, or the file is damaged."""
+        """Nothing is imported if a key has two values, a folder or an option is invalid, or the file is damaged."""
         for file in (
-            file_of({"x": "1", "/a/x": "2"}, "/a/"),
-            file_of({"xy": "1", "x": "2"}, "", source="x"),
+            file_of({"a/x": "1", "a": {"x": "2"}}, "") | {"nested": "keys"},
+            file_of({"x/y": "1", "x/": "2"}, "", source="x/"),
+            file_of({"host": "1"}, "staging"),
+            file_of({"x/a": "1", "xy/a": "2"}, "b/", source="x"),
+            file_of({"a": "1"}, "") | {"format": "xml"},
+            file_of({"a": "1"}, "") | {"encoding": "hex"},
             file_of({}, "") | {"content": '[{"key": "a", "value": "1"}, {'},
         ):
             self.assertEqual(self.assertRaises(RPCError, self.last, "import", **file).code, Code.INVALID_ARGUMENT)

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 
 from tests.support.clientside.plans import Content, PlanCase, apply_all, batches, omitted
 from twistedkv.errors import CompactedError
+from twistedkv.keyspace.parsing import RecordError
 from twistedkv.keyspace.plans import kinds, units
 from twistedkv.keyspace.plans.executor import PlanExecutor, PlanStoppedError
 from twistedkv.keyspace.plans.kinds import EVERYTHING, ONLY_THE_KEY, KeySelection, ValueEdit
@@ -78,13 +79,15 @@ class KindTests(PlanCase):
         self.check(plan, dict.fromkeys([b"a/changed", b"a/created", b"a/same"]))
 
     def test_import(self) -> None:
-        """The last value of a key counts, also if the records are in a file."""
+        """A record may be repeated with the same value, also if the records are in a file."""
         self.patch(units, "SPILL_BYTES", 10)
-        pairs = [(b"z", b"1"), (b"a/same", b"x"), (b"z", b"2"), (b"a/same", b"same"), (b"b/same", b"")]
+        pairs = [(b"z", b"2"), (b"a/same", b"same"), (b"z", b"2"), (b"a/same", b"same"), (b"b/same", b"")]
         records = [KeyValue(key=key, value=value) for key, value in pairs]
         plan = self.run_now(kinds.plan_import(self.planner(), batches(*records, KeyValue(key=b"t", lease=1))))
         self.assertEqual(omitted(plan), {OmissionReason.HAD_LEASE: [b"t"]})
         self.check(plan, {b"z": b"2", b"b/same": b""})
+        other = batches(*records, KeyValue(key=b"z", value=b"1"))
+        self.failureResultOf(self.begin(kinds.plan_import(self.planner(), other)), RecordError)
 
     def test_edits(self) -> None:
         """Edits are saved only over what the user has seen."""

@@ -1,13 +1,12 @@
 """``export`` and ``import``: copy keys to a file and back."""
 
-import io
 import shlex
 import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import ExitStack
 from itertools import islice
 from pathlib import Path
-from typing import Any, BinaryIO, Final, cast
+from typing import Any, BinaryIO, Final
 
 import click
 
@@ -33,14 +32,15 @@ from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import progress, prompting
 from twistedkv.client.transport.channel import Channel
+from twistedkv.files.decoding import is_text_encoding
 from twistedkv.keyspace.consulkeys import ATTRIBUTES
-from twistedkv.keyspace.decoding import is_text_encoding
+from twistedkv.keyspace.exporting import ExportFormat, export_keys, json_format, yaml_format
+from twistedkv.keyspace.formats import FORMATS, format_of
+from twistedkv.keyspace.parsing import RecordError
 from twistedkv.keyspace.plans.kinds import ImportScope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
 from twistedkv.keyspace.prefixes import PrefixOverlap
-from twistedkv.keyspace.records import ExportFormat, RecordError, json_format, yaml_format
-from twistedkv.keyspace.syntax import CHUNK
-from twistedkv.keyspace.transfer import ImportSource, export_keys
+from twistedkv.keyspace.records import ImportSource
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.text.plurals import counted
 
@@ -74,10 +74,10 @@ def export(prefix: str, output: str, as_yaml: bool | None, revision: int, time: 
     if time is not None and revision:
         raise CommandError("`--rev` and `--at` cannot be set at the same time, choose one", ExitStatus.BAD_ARGUMENTS)
     if as_yaml is None:
-        if output.lower().endswith(".env"):
+        if (named := format_of(output)) not in (None, "json", "yaml"):
             advice = "use a file name that ends with .json or .yaml, or add --json or --yaml"
-            raise CommandError("export writes JSON or YAML, not .env files", ExitStatus.BAD_ARGUMENTS, hint=advice)
-        as_yaml = output.lower().endswith((".yaml", ".yml"))
+            raise CommandError(f"export writes JSON or YAML, not .{named} files", ExitStatus.BAD_ARGUMENTS, hint=advice)
+        as_yaml = named == "yaml"
     export_format = yaml_format() if as_yaml else json_format()
     try:
         with open_output(output) as file:
@@ -116,8 +116,8 @@ async def _write_all(
 async def _batches(source: ImportSource, path: Path, is_partial: bool) -> AsyncIterator[Sequence[KeyValue]]:
     """The keys to import. ``path`` is the file, or a copy of it."""
     overlap = PrefixOverlap(source.old)
-    with open(path, "rb", buffering=CHUNK) as file:
-        records = source.records(cast(io.BufferedReader, file), lambda text: click.echo(f"Warning: {text}.", err=True))
+    with open(path, "rb") as file:
+        records = source.records(file, lambda text: click.echo(f"Warning: {text}.", err=True))
         while True:
             with prompting():  # Reading may block.
                 batch = list(islice(records, _BATCH_KEYS))
@@ -181,12 +181,13 @@ class _ImportMessages(ReviewMessages):
     type=click.Choice(["keys", "values"]),
     help="Turn nested JSON into keys such as db/host, or store it as JSON values.",
 )
-@click.option("--encoding", metavar="NAME", help="Encoding of the file, such as gbk or windows-1252. [default: UTF-8]")
+@click.option("--format", "file_format", type=click.Choice(FORMATS), help="Format of the file. [default: by its name]")
+@click.option("--encoding", metavar="NAME", default="UTF-8", show_default=True, help="Encoding, such as gbk or cp1252.")
 @live_leases_option
 @show_all_option
 @show_secrets_option
 def import_(
-    file: str, old: str, new: str | None, prune: bool, nested: str | None, encoding: str | None, **flags: Any
+    file: str, old: str, new: str | None, prune: bool, nested: str | None, encoding: str, **flags: Any
 ) -> ExitStatus:
     """Import keys from a JSON, YAML, TOML, INI or .env file.
 
@@ -202,31 +203,32 @@ def import_(
     unless you pass --without-leases.
 
     \b
-    Settings become these keys:
-      YAML, TOML   one for each value, such as db/host and hosts/0
-      JSON         one for each name; nested objects need --nested
-      INI          section/name; [DEFAULT] is an ordinary section, and quotes
-                   and comments after a value are part of the value; an
-                   indented line that is not a setting continues the value
-      .properties  one for each name, with Java's escape sequences decoded;
-                   the file may be in Latin-1
-      .env         one for each variable; $NAME is not expanded
+    The format comes from the file's name or from --format:
+      json         .json; one key for each name; nested objects need --nested
+      yaml, toml   .yaml, .yml, .toml; keys such as db/host and hosts/0
+      ini          .ini, .cfg; keys such as section/name; quotes and comments
+                   are removed, as by PHP
+      cnf          .cnf, my.ini; the same, as by MySQL
+      python-ini   the same, but quotes and comments are part of the value
+      properties   .properties; Java's escape sequences are decoded
+      env          .env, .env.production; $NAME is not expanded
 
-    Values are stored as written, so 1.10, 010 and no stay as they are. Escape sequences in double quotes are decoded.
-    If a key occurs twice, the last value wins. The suffixes .toml, .ini and .properties select that syntax. Otherwise
-    the content decides, and a file with sections is read as INI only if it is not valid TOML.
+    Any other file, and standard input, must be JSON or an export. Values are stored as written, so 1.10, 010 and no
+    stay as they are. A repeated name is an error, except in properties and env, where the last value counts.
 
     \b
     Examples:
       tkv import config.yaml
       tkv import config.yaml --from=/config/ --to=/test/config/
       tkv import .env --to=/shop/ --prune
+      tkv import supervisord.conf --format=python-ini --to=/supervisor/
       tkv --profile=old export | tkv --profile=new import --yes
     """
-    if encoding is not None and not is_text_encoding(encoding):
+    if not is_text_encoding(encoding):
         hint = "use a name such as gbk, big5, shift_jis, euc-kr, windows-1251 or latin-1"
         raise CommandError(f"--encoding: {encoding!r} is not a text encoding", ExitStatus.BAD_ARGUMENTS, hint)
-    source = ImportSource(file, key_bytes(old), key_bytes(old if new is None else new), nested, encoding)
+    prefixes = key_bytes(old), key_bytes(old if new is None else new)
+    source = ImportSource(file, *prefixes, nested, flags.pop("file_format"), encoding)
     is_folder = source.new.endswith((b"/", b":")) and source.new.strip(b"/")  # An unset variable leaves only "/".
     scope = ImportScope(source.new if is_folder else b"", prune)
     if prune and not scope.prefix:

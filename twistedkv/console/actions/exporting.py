@@ -7,9 +7,8 @@ from typing import Any
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, parameter_of
 from twistedkv.console.sessions import ConsoleSession
-from twistedkv.keyspace.records import json_format, yaml_format
+from twistedkv.keyspace.exporting import export_keys, json_format, yaml_format
 from twistedkv.keyspace.redaction import looks_secret
-from twistedkv.keyspace.transfer import export_keys
 
 
 async def export_file(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:

@@ -5,7 +5,6 @@ from bisect import bisect_left
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
-from functools import partial
 from heapq import merge
 from itertools import batched, islice
 from typing import Final
@@ -27,7 +26,6 @@ from twistedkv.text.printable import printable
 
 _IMPORT_KEYS: Final = 5000  # This many keys are sorted or compared at a time.
 _MAX_FOLDERS: Final = 1000  # An import looks for other keys in at most this many folders. Each folder takes a request.
-_REPEATED: Final = "the file has different values for this key, and only the last one is imported"
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,16 +165,19 @@ async def plan_delete(planner: Planner, prefix: bytes) -> Plan:
 async def plan_import(
     planner: Planner, batches: AsyncIterable[Sequence[KeyValue | ExpiringKey]], scope: ImportScope | None = None
 ) -> Plan:
-    """Write the keys of a file. A record with a lease stands for a key that had one. The last value of a key counts.
+    """Write the keys of a file. A record with a lease stands for a key that had one.
 
     Args:
         scope: None ignores the stored keys that the file lacks.
+
+    Raises:
+        RecordError: two records give a key different values.
     """
     records = _Records(spills=planner.limit_bytes is None)
     async for batch in batches:
         for record in batch:
             records.add(record)
-    numbers = await records.in_order(planner.pause, partial(planner.plan.warn, warning=_REPEATED))
+    numbers = await records.in_order(planner.pause)
     if scope is not None:
         await _plan_other_keys(planner, scope, records, numbers)
     numbers = await _without_forbidden_flags(planner, records, numbers)
@@ -302,14 +303,8 @@ class _Records:
         )
         self._rests.add(marshal.dumps(rest))
 
-    async def in_order(
-        self, pause: Callable[[], Awaitable[None]], on_replaced: Callable[[bytes], None]
-    ) -> Sequence[int]:
-        """The number of each key's last record, in the order of the keys. Takes no memory if they came in order.
-
-        Args:
-            on_replaced: gets the key of each record that is replaced by a different one.
-        """
+    async def in_order(self, pause: Callable[[], Awaitable[None]]) -> Sequence[int]:
+        """The number of each key's last record, in the order of the keys. Takes no memory if they came in order."""
         numbers = range(len(self._keys))
         if self._is_sorted:
             return numbers
@@ -322,7 +317,7 @@ class _Records:
                 if key not in last:
                     new.append(key)
                 elif self._rest(last[key]) != self._rest(number):
-                    on_replaced(key)
+                    raise RecordError(f"it has different values for the key {printable(key)}; remove one of them")
                 last[key] = number
             runs.append(sorted(new))
             await pause()

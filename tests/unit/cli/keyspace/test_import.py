@@ -117,12 +117,23 @@ class DifferenceTests(ImportCase):
         result = self.run_command("import", self.file({"a": "1"}), "--to=app/", "--prune", "--yes")
         self.assertEqual((result.return_value, set(self.data())), (0, {"app/a", "app/lock"}))
 
-    def test_repeated_name(self) -> None:
-        """A value that a later one replaces gets a warning, unless the two are equal."""
-        for name in ("a.ini", "a.env", "a.properties"):
-            said = self.run_command("import", self.file("lost=1\nsame=1\nlost=2\nsame=1\n", name), "--dry-run").stderr
-            self.assertIn("lost", said)
-            self.assertNotIn("same", said)
+    def test_two_values_for_a_key(self) -> None:
+        """Names that differ in the file can make one key. That is refused, unless the values are equal."""
+        for text, name in (
+            ("db/host: a\ndb: {host: b}", "a.yaml"),
+            ('{"db/host": "a"}\n{"db/host": "b"}', "a.json"),
+            ('[{"key": "db/host", "value": "a"}, {"key": "db/host", "value": "b"}]', "a.json"),
+        ):
+            self.assertIn("db/host", str(self.refusal("import", self.file(text, name), "--yes")))
+        self.assertEqual(self.data(), {})
+        self.tkv("import", self.file("db/host: a\ndb: {host: a}", "a.yaml"), "--to=db/", "--yes")
+        self.assertEqual(self.data(), {"db/db/host": ("a", 0)})
+
+    def test_format(self) -> None:
+        file = self.file('[db]\npassword = "a#b" ; new\n', "app.conf")
+        self.assertEqual(self.refusal("import", file, "--yes").status, ExitStatus.INVALID_INPUT)
+        self.tkv("import", file, "--format=ini", "--yes")
+        self.assertEqual(self.data(), {"db/password": ("a#b", 0)})
 
     def test_missing_slash(self) -> None:
         file = self.file({"shop/a": "1", "shop-eu/a": "1"})

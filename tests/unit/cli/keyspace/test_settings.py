@@ -1,6 +1,5 @@
 """Imported settings reach ``mirror_settings`` as they were written, or a message names their key."""
 
-import io
 import json
 from collections import Counter
 from dataclasses import make_dataclass
@@ -14,12 +13,13 @@ import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.commands.changes import ChangeCase
+from tests.support.imports import exported, read
 from tests.support.selection import slow
 from twistedkv.cli.keyspace import transfer
 from twistedkv.client import Client, InvalidSettingsError
 from twistedkv.client.settings.schema import settings_reader
 from twistedkv.client.settings.tree import SettingNode
-from twistedkv.keyspace.records import json_format, read_records, yaml_format
+from twistedkv.keyspace.exporting import json_format, yaml_format
 
 NAMES = ("host", "port", "pool-size", "pool_size", "Host", "404", "500")
 ODD_NAMES = ("/", "/api", "/api/", "/api/v1", "text/html", "host/", "", "0", "1", "01")
@@ -62,10 +62,9 @@ class RoundTripTests(SynchronousTestCase):
             value = random_value(random, random.randint(0, 3))
             annotation, nested = random_type(random, value), random.choice([None, None, "keys", "values"])
             text, warnings = (json.dumps if nested else yaml.safe_dump)({"item": value}), []
-            pairs = list(read_records(io.BufferedReader(io.BytesIO(text.encode())), "", nested, warnings.append))
-            syntax = random.choice([json_format, yaml_format])()
-            export = (syntax.begin + syntax.between.join(map(syntax.write, pairs)) + syntax.end).encode()
-            stored = {pair.key: pair.value for pair in read_records(io.BufferedReader(io.BytesIO(export)))}
+            pairs = read(text, "a.json" if nested else "a.yaml", warnings.append, nested=nested)
+            export = exported(random.choice([json_format, yaml_format])(), pairs)
+            stored = {pair.key: pair.value for pair in read(export)}
             for kind in classes_with(annotation):
                 root = SettingNode.of(b"", stored, dict.fromkeys(stored, 2))
                 try:
@@ -99,7 +98,7 @@ class SettingsTests(ChangeCase):
         for kind in classes_with(annotation):
             mirror = Client.over(self.channel()).mirror_settings(prefix, kind)
 
-            async def read(mirror=mirror):
+            async def load(mirror=mirror):
                 try:
                     async with mirror:
                         return json.dumps(mirror.current.item, sort_keys=True, default=vars)
@@ -107,7 +106,7 @@ class SettingsTests(ChangeCase):
                     self.assertIn(f"{prefix}item", str(error))
                     return None
 
-            found.add(self.run_now(read()))
+            found.add(self.run_now(load()))
         return found
 
     def test_written_values(self):

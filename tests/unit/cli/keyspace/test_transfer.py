@@ -11,11 +11,11 @@ class ExportTests(MemoryCommandCase):
     commands = (transfer,)
 
     def test_env_file(self) -> None:
-        """A .env file is refused, with the formats that can be written, unless an option chooses one of them."""
+        """The name of another format is refused, unless an option chooses JSON or YAML."""
         self.put("a", "1")
         directory = Path(self.mktemp())
         directory.mkdir()
-        for path in (directory / ".env", directory / "shop.env"):
+        for path in (directory / ".env", directory / "shop.env", directory / "shop.toml"):
             error = self.assertRaises(CommandError, self.tkv, "export", "-o", str(path))
             self.assertIn("JSON or YAML", str(error))
             self.assertFalse(path.exists())

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from twistedkv.console.actions.folders import is_shown
-from twistedkv.console.actions.plans.importing import UploadedFile, plan_upload
+from twistedkv.console.actions.plans.importing import plan_upload
 from twistedkv.console.actions.plans.planning import PlanRequest, SourceRevision
 from twistedkv.console.actions.textmatch import words_of
 from twistedkv.console.encoding import bytes_list_of, bytes_of, number_of, objects_of, parameter_of
@@ -18,6 +18,7 @@ from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, RPCError
 from twistedkv.keyspace.plans import kinds
 from twistedkv.keyspace.plans.kinds import EVERYTHING, ONLY_THE_KEY, KeySelection, ValueEdit
+from twistedkv.keyspace.records import ImportSource
 
 Lines = AsyncGenerator[object]
 
@@ -59,17 +60,18 @@ def bring_back(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
 
 
 def import_file(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
-    """Import the ``content`` of the file ``name``. :class:`UploadedFile` explains ``from``, ``to`` and ``nested``."""
-    request = PlanRequest(session, parameters)
-    upload = UploadedFile(
+    """Import the ``content`` of the file ``name``. The other parameters are the options of ``tkv import``."""
+    request, content = PlanRequest(session, parameters), bytes_of(parameters, "content")
+    source = ImportSource(
         name=parameter_of(parameters, "name", str),
-        content=bytes_of(parameters, "content"),
-        source=bytes_of(parameters, "from"),
-        target=bytes_of(parameters, "to"),
+        old=bytes_of(parameters, "from"),
+        new=bytes_of(parameters, "to"),
         nested=parameter_of(parameters, "nested", str, "") or None,
+        format=parameter_of(parameters, "format", str, "") or None,
+        encoding=parameter_of(parameters, "encoding", str, "") or "UTF-8",
     )
     return request.lines(
-        JobSubject(JobKind.IMPORT), lambda planner: plan_upload(planner, session, upload, request.reserve)
+        JobSubject(JobKind.IMPORT), lambda planner: plan_upload(planner, session, source, content, request.reserve)
     )
 
 

@@ -12,6 +12,7 @@ import { countLabel, sizeLabel } from "../shared/labels.js";
 import { Secret } from "../shared/secrets.js";
 
 const PREVIEW = 4000; // characters
+const FORMATS = ["json", "yaml", "toml", "ini", "cnf", "python-ini", "properties", "env"];
 const MAX_FILE_BYTES = 16_000_000; // the console's server, which may be a member, holds all keys of a file in memory
 
 /** @param {string} prefix base64 @param {number} revision 0 for now */
@@ -83,12 +84,12 @@ function ImportFields({ prefix, problem, onChange }) {
   const [from, setFrom] = useState("");
   const [to, setTo] = useState(keyLabel(prefix));
   const [nested, setNested] = useState(""); // empty until the file needs a choice
+  const [format, setFormat] = useState("");
+  const [encoding, setEncoding] = useState("");
   const file = read && read.chosen === chosen ? { name: read.chosen.name, content: read.content } : null;
   useLayoutEffect(() => {
-    const isFolder = !from || from.endsWith("/"); // otherwise one beginning of a name replaces another
-    const target = to && isFolder && !to.endsWith("/") ? `${to}/` : to;
-    onChange(file && { ...file, from: typedKey(from), to: typedKey(target), nested });
-  }, [chosen, read, from, to, nested]);
+    onChange(file && { ...file, from: folderKey(from), to: folderKey(to), nested, format, encoding });
+  }, [chosen, read, from, to, nested, format, encoding]);
   useLayoutEffect(() => {
     if (problem.includes("--nested")) setNested(nested || "keys");
   }, [problem]);
@@ -96,6 +97,8 @@ function ImportFields({ prefix, problem, onChange }) {
   const choose = ({ currentTarget: { files } }) => {
     setChosen(files?.[0]);
     setNested("");
+    setFormat("");
+    setEncoding("");
   };
   return html`
     <label>File<input type="file" required autofocus onChange=${choose} /></label>
@@ -107,6 +110,15 @@ function ImportFields({ prefix, problem, onChange }) {
         <input value=${from} placeholder="the whole file" spellcheck=${false} onInput=${withValue(setFrom)} />
       </label>
     </div>
+    <p class="muted">Each key is the destination plus a name in the file. To restore an export, clear the destination.</p>
+    <div class="pair">
+      <label>Format<select value=${format} onChange=${withValue(setFormat)}>
+        <option value="">by the file's name</option>${FORMATS.map((each) => html`<option>${each}</option>`)}
+      </select></label>
+      <label>Encoding
+        <input value=${encoding} placeholder="UTF-8" spellcheck=${false} onInput=${withValue(setEncoding)} />
+      </label>
+    </div>
     ${
       nested &&
       html`<label>Nested objects become<select value=${nested} onChange=${withValue(setNested)}>
@@ -115,6 +127,9 @@ function ImportFields({ prefix, problem, onChange }) {
     }
     ${error && html`<p class="error" role="alert">${error}</p>`}`;
 }
+
+/** @param {string} name */
+const folderKey = (name) => typedKey(name && !name.endsWith("/") ? `${name}/` : name);
 
 /** @param {File} file @returns {Promise<string>} base64 */
 async function contentOf(file) {

@@ -65,7 +65,7 @@ declare namespace server {
       { prefix: string; revision: string; isYaml: boolean; isPreview?: boolean },
       Progress & { text: string; names: string[]; secret: string },
     ];
-    import: [{ name: string; content: string; from: string; to: string; nested: string } & Planning, Line];
+    import: [Record<"name" | "content" | "from" | "to" | "nested" | "format" | "encoding", string> & Planning, Line];
     job: [{ job: string }, Made];
     restore: [Sides & { names?: string[]; filter?: string } & Planning, Line];
     table: [
