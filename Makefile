@@ -117,7 +117,7 @@ test-all: ## Run all checks and tests except test-long, test-install, test-kuber
 		test-lowest test-system test-postgresql test-mysql test-console test-compat test-production compiled instructions \
 		bench-worst-cases
 
-test-system: .venv/.dev helm seaweedfs consul openapi-tools ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx, HAProxy, dig, Unbound, acl and Node.js.
+test-system: .venv/.dev helm seaweedfs consul openapi-tools ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx, HAProxy, dig, Unbound, acl, locales and Node.js.
 	$(TIER) tests.system
 
 test-postgresql: .venv/.dev helm ## Test with PostgreSQL and PgBouncer.

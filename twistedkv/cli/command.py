@@ -5,16 +5,15 @@ command names may be abbreviated.
 """
 
 import importlib
-import os
 import re
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from inspect import cleandoc
 from typing import Any, Final, NamedTuple
 
 import click
 from click.shell_completion import CompletionItem
 
+from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.options import FORMATS, GLOBAL_OPTIONS, GlobalSettings
 
 PROGRAM_NAMES: Final = ("twistedkvctl", "tkv")
@@ -210,9 +209,7 @@ def _pasted_option(word: str) -> str:
     """The name of the option that a word would be with ASCII hyphens and letters; "" if that changes nothing."""
     import unicodedata  # seldom needed
 
-    with suppress(UnicodeError):
-        word = os.fsencode(word).decode()  # A script may be in UTF-8 although the locale is not.
-    typed = word.partition("=")[0]
+    typed = key_bytes(word).decode(errors="replace").partition("=")[0]
     visible = "".join(char for char in typed if unicodedata.category(char) != "Cf").strip()
     first = re.split(r"[^\S ]", visible)[0]  # The shell does not split words at a no-break space.
     plain = unicodedata.normalize("NFKC", first).partition("=")[0]

@@ -10,6 +10,7 @@ import click
 from click.shell_completion import CompletionItem, ShellComplete
 
 from twistedkv.cli.command import COMPLETE_VARIABLE, PROGRAM_NAMES, Command, current_settings
+from twistedkv.cli.encoding import key_bytes, key_text
 from twistedkv.cli.failures import CommandError
 
 if TYPE_CHECKING:  # slow to import
@@ -21,7 +22,7 @@ _SEPARATOR: Final = b"/"
 _MAX_SHOWN: Final = 100
 _TIMEOUT_S: Final = 1.0  # The timeout is short, because the user is waiting at the prompt.
 _FILES: Final = 3  # With this exit status, the script completes a file name.
-_CONTROL: Final = re.compile(r"[\0-\x1f\x7f-\x9f\ud800-\udfff]")  # The surrogates stand for bytes that are not text.
+_CONTROL: Final = re.compile(r"[\0-\x1f\x7f-\x9f\ud800-\udfff]")  # The surrogates stand for what cannot be typed.
 # The characters that bash interprets outside of quotes, and in each kind of quotes.
 _SPECIAL: Final = {"": r"[^\w/.,:=@%+\x80-\U0010ffff-]", '"': r'[$`"\\!]', "'": "'"}
 
@@ -110,8 +111,8 @@ def complete_key(context: click.Context, parameter: click.Parameter, incomplete:
     """Complete a key up to the next slash."""
     if context.params.get("arguments"):
         return []  # The argument after the key is a value, or the end of a range.
-    found = quietly(context, lambda channel: _next_level(channel, os.fsencode(incomplete)))
-    return [CompletionItem(os.fsdecode(key)) for key in found]
+    found = quietly(context, lambda channel: _next_level(channel, key_bytes(incomplete)))
+    return [CompletionItem(key_text(key)) for key in found]
 
 
 def quietly(context: click.Context, find: Callable[[Channel], Coroutine[Any, Any, list[bytes]]]) -> list[bytes]:

@@ -1,6 +1,7 @@
 """The entry point of ``tkv``, and the list of its commands."""
 
 import gc
+import locale
 import os
 import signal
 import sys
@@ -173,6 +174,8 @@ main = LazyGroup(
 def run(arguments: Sequence[str] | None = None) -> None:
     """Run a command and exit with its status. An error is one line on standard error; a second line may be a hint."""
     gc.disable()
+    if arguments is None:
+        _use_locale()
     _open_streams()
     called = os.path.basename(sys.argv[0])
     # The default also applies to `python -m twistedkv.cli`.
@@ -247,6 +250,13 @@ def _text_and_status(
             return f"{problem}; check that the locale has the terminal's encoding", ExitStatus.BAD_ARGUMENTS
         case _:
             return file_error(error), ExitStatus.IO
+
+
+def _use_locale() -> None:
+    """Restart Python without its UTF-8 mode, the default since 3.15, if the locale has another encoding."""
+    is_default = sys.flags.utf8_mode and "utf8" not in sys._xoptions and os.name == "posix"
+    if is_default and locale.getencoding() not in ("UTF-8", "ANSI_X3.4-1968", "US-ASCII", "ASCII"):
+        os.execv(sys.executable, [sys.executable, "-X", "utf8=0", *sys.orig_argv[1:]])
 
 
 def _open_streams() -> None:

@@ -10,7 +10,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from twistedkv.cli.command import current_settings
-from twistedkv.cli.encoding import columns, displayed, padded, typed_bytes
+from twistedkv.cli.encoding import columns, displayed, key_bytes, locale_encoding, padded
 from twistedkv.cli.failures import BAD_FORMAT, CommandError, ExitStatus
 from twistedkv.cli.options import FORMATS
 from twistedkv.gocompat.words import quote
@@ -80,10 +80,13 @@ def json_array() -> Iterator[Callable[[object], None]]:
 
 
 def write_lines(lines: Iterable[Line]) -> None:
-    """Write lines to standard output, and flush it. Text gets the locale's encoding; bytes are unchanged."""
-    out = sys.stdout.buffer
+    """Write lines to standard output, and flush it. Text gets the locale's encoding; bytes only on a terminal."""
+    out, encoding = sys.stdout.buffer, locale_encoding()
+    converts = encoding != "utf-8" and out.isatty()
     for line in lines:
-        out.write((typed_bytes(displayed(line)) if isinstance(line, str) else line) + b"\n")
+        if isinstance(line, bytes) and converts:
+            line = line.decode(errors="backslashreplace").encode(encoding, "backslashreplace")
+        out.write((displayed(line).encode(encoding) if isinstance(line, str) else line) + b"\n")
     out.flush()
 
 
@@ -155,7 +158,7 @@ def _field_text(value: object) -> str:
 
 def quoted(value: str | bytes) -> str:
     """A string in Go's quotes (``%q``)."""
-    return quote(value.encode("utf-8", "surrogateescape") if isinstance(value, str) else value)
+    return quote(key_bytes(value) if isinstance(value, str) else value)
 
 
 def boxed(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterable[str]:

@@ -1,27 +1,28 @@
-"""Typed text becomes the same bytes in every command, and tables are readable in every locale."""
+"""Typed text is stored as UTF-8 by every command, and tables are readable in every locale."""
 
 import io
 import json
-import locale
 import os
 import shlex
 import sys
 import unicodedata
+from contextlib import redirect_stdout
 from itertools import product
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.commands.changes import ChangeCase
+from tests.support.commands.changes import ChangeCase, Terminal
 from twistedkv.admin.users import roles
 from twistedkv.admin.users.teams import grant_lines, team_grants
 from twistedkv.cli import session
 from twistedkv.cli.admin import users
-from twistedkv.cli.encoding import readable, typed_bytes
+from twistedkv.cli.encoding import key_bytes, key_text, readable
 from twistedkv.cli.keyspace import diff, history, listing, transfer
 from twistedkv.cli.kv import keys
 from twistedkv.cli.kv.lines import InputLines, typed_line, typed_words
+from twistedkv.cli.output import write_lines
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import DELETE_RANGE, PUT, RANGE, ROLE_GRANT_PERMISSION
 
@@ -97,63 +98,47 @@ class InputTests(LocaleCase):
 
         check()
 
-    def test_arguments_and_lines_keep_their_bytes(self) -> None:
+    def test_arguments_and_lines_are_stored_as_utf_8(self) -> None:
         for self.encoding, text in SAMPLES:
-            data = text.encode(self.encoding)
-            self.tkv("put", text, text)
+            data = text.encode()
+            self.assertEqual(self.run_command("put", text, text).stderr, "")
             self.assertEqual(self.txn(f'value("{text}") = "{text}"\n\n\n\n').stdout, "SUCCESS\n")
             self.assertEqual(self.take(), {data: data})
             create = f'create("{text}") = "0"\n\nput "{text}" {text}\n\n\n'
             self.assertEqual([self.txn(create).stdout.split()[0] for _ in range(2)], ["SUCCESS", "FAILURE"])
             self.assertEqual(self.take(), {data: data})
 
-    def test_lines_of_watch_keep_their_bytes(self) -> None:
+    def test_lines_of_watch_name_keys_in_utf_8(self) -> None:
         for self.encoding, text in SAMPLES:
             data = text.encode(self.encoding)
             words = typed_words(typed_line(b'watch %s "%s"\r' % (data, data)))
-            self.assertEqual(list(map(typed_bytes, words)), [b"watch", data, data])
+            self.assertEqual(list(map(key_bytes, words)), [b"watch", text.encode(), text.encode()])
 
-    def test_permissions_are_in_utf_8_with_a_warning(self) -> None:
+    def test_permissions_are_in_utf_8(self) -> None:
         self.encoding, requests = "gbk", []
         self.patch(users, "ask", lambda method, request: requests.append(request) or method.response())
         self.patch(users, "run_connected", lambda work: work(None))
         self.patch(roles, "grant_permission", lambda channel, request: users.ask(ROLE_GRANT_PERMISSION, request))
         for words in (("grant-permission", "r", "read"), ("revoke-permission", "r")):
-            self.assertEqual(self.run_command("role", *words, "商店", "商铺").stderr.count("Warning"), 1)
+            self.assertEqual(self.run_command("role", *words, "商店", "商铺").stderr, "")
         for keys_of_request in (requests[0].perm, requests[1]):
             self.assertEqual(keys_of_request.key + keys_of_request.range_end, "商店商铺".encode())
 
-    def test_script_in_utf_8_keeps_its_escapes(self) -> None:
-        for self.encoding in ("gbk", "big5", "shift_jis"):
-            self.run_command("txn", stdin=io.BytesIO('\nput a "\\"中\\"あ\\n"\n\n\n'.encode()))
-            self.assertEqual(self.take(), {b"a": '"中"あ\n'.encode()})
+    def test_piped_value_keeps_its_bytes(self) -> None:
+        for self.encoding, text in SAMPLES:
+            self.run_command("put", text, stdin=io.BytesIO(text.encode(self.encoding)))
+            self.assertEqual(self.take(), {text.encode(): text.encode(self.encoding)})
 
-    def test_character_with_two_codes(self) -> None:
-        self.encoding = "big5"
-        self.run_command("txn", stdin=io.BytesIO(b"\nput a \xa2\xcc\nput b \xa4\x51\n\n\n"))
-        self.assertEqual(self.take(), {b"a": b"\xa2\xcc", b"b": b"\xa4\x51"})
+    def test_line_is_never_taken_for_another_encoding(self) -> None:
+        self.encoding, line = "iso8859-1", "\nput a ä\n\n\n".encode()
+        self.run_command("txn", stdin=io.BytesIO(line))
+        self.assertEqual(self.take(), {b"a": "Ã¤".encode()})
+        self.assertEqual(self.refusal("txn", stdin=io.BytesIO(b"\xef\xbb\xbf" + line)).status, 3)
 
     def test_escapes_and_invalid_bytes_do_not_depend_on_the_locale(self) -> None:
-        for self.encoding in ("utf-8", "ascii", "gbk", "iso8859-1"):
+        for self.encoding in ("utf-8", "ascii", "gbk"):
             result = self.run_command("txn", stdin=io.BytesIO(b'\nput "\\u5f00\\xff" \xff\x80\n\n\n'))
             self.assertEqual((self.take(), result.stderr), ({"开".encode() + b"\xff": b"\xff\x80"}, ""))
-
-    def test_character_that_only_the_c_library_knows(self) -> None:
-        """Python decodes arguments with the C library, whose GBK has the euro sign."""
-        self.encoding = "gbk"
-        self.assertEqual(typed_bytes("5 €"), "5 €".encode(locale.getpreferredencoding()))
-
-    def test_one_warning_for_names_that_programs_spell_differently(self) -> None:
-        for self.encoding, key, count in (
-            ("gbk", "开关", 1),
-            ("gbk", "a", 0),
-            ("utf-8", "开关", 0),
-            ("ascii", "开关", 0),
-        ):
-            for arguments in (("put", key, "值"), ("get", key, f"{key}z"), ("ls", key), ("del", key)):
-                self.assertEqual(self.run_command(*arguments).stderr.count("UTF-8 see"), count)
-        self.encoding = "gbk"
-        self.assertEqual(len(self.txn('mod("甲") = "0"\n\nput 甲 1\nput 乙 2\n\n\n').stderr.splitlines()), 1)
 
     def test_wide_space_is_a_part_of_a_key(self) -> None:
         for key in ("用户/张三\u3000经理", "用户/李四"):
@@ -208,25 +193,34 @@ class InputLinesTests(SynchronousTestCase):
 
 
 class OutputTests(LocaleCase):
-    def test_tables_show_keys_of_programs_and_of_the_terminal(self) -> None:
+    def test_tables_have_the_encoding_of_the_locale(self) -> None:
         for self.encoding, text in SAMPLES:
             name = text.rpartition("/")[2]
-            for data in (name.encode(), name.encode(self.encoding)):
-                self.call(PUT, pb.PutRequest(key=b"a/" + data, value=data))
-                self.call(PUT, pb.PutRequest(key=b"value", value=data))
-                for arguments in (
-                    "ls a",
-                    "ls a -w table",
-                    "tree",
-                    "diff a/ b/",
-                    "history value",
-                    "history value --diff",
-                ):
-                    shown = self.shown(*arguments.split())
-                    self.assertIn(name, shown)
-                    self.assertNotRegex(shown, r"\\u25|\\u2026")
-                self.take()
-                self.compact(self.put("other", ""))
+            self.put(f"a/{name}", name)
+            self.put("value", name)
+            for arguments in ("ls a", "ls a -w table", "tree", "diff a/ b/", "history value", "history value --diff"):
+                shown = self.shown(*arguments.split())
+                self.assertIn(name, shown)
+                self.assertNotRegex(shown, r"\\u25|\\u2026")
+            self.take()
+            self.compact(self.put("other", ""))
+
+    def test_terminal_gets_stored_text_in_its_encoding(self) -> None:
+        for self.encoding, expected in (
+            ("utf-8", "ä开".encode() + b"\xff\n"),
+            ("iso8859-1", b"\xe4\\u5f00\\xff\n"),
+        ):
+            terminal = io.TextIOWrapper(Terminal(b""))
+            with redirect_stdout(terminal):
+                write_lines(["ä开".encode() + b"\xff"])
+            self.assertEqual(terminal.buffer.getvalue(), expected)
+
+    def test_argument_for_a_stored_key(self) -> None:
+        for self.encoding, text in SAMPLES:
+            self.assertEqual(key_text(text.encode()), text)
+        for self.encoding, key in (("iso8859-1", "тест".encode()), ("ascii", "ä".encode()), ("gbk", b"a\xff")):
+            self.assertEqual(key_text(key).encode(self.encoding, "surrogateescape"), key)
+            self.assertFalse(key_text(key).isprintable())
 
     def test_output_for_programs_does_not_depend_on_the_locale(self) -> None:
         self.put("a/开关", "größe")
@@ -262,9 +256,9 @@ class OutputTests(LocaleCase):
             ["数据库地址", "数据库地…", "数据库…"],
         )
 
-    def test_utf_8_in_a_terminal_with_latin_1(self) -> None:
+    def test_bytes_that_are_not_utf_8_are_escaped(self) -> None:
         self.encoding = "iso8859-1"
-        self.assertEqual([readable(key) for key in ("тест".encode(), b"gr\xf6\xdfe")], ["тест", "größe"])
+        self.assertEqual([readable(key) for key in ("тест".encode(), b"gr\xf6\xdfe")], ["тест", r"gr\xf6\xdfe"])
 
     def test_typed_secret_is_masked(self) -> None:
         self.encoding = "gbk"
@@ -274,7 +268,7 @@ class OutputTests(LocaleCase):
         self.assertIn("s/密码".encode("gbk"), result.stdout_bytes)
         self.assertNotIn(b"hunter2", result.stdout_bytes)
 
-    def test_advice_to_prune_names_the_bytes_of_the_folder(self) -> None:
+    def test_advice_to_prune_names_the_folder(self) -> None:
         self.encoding, file = "gbk", "配置:\n  列表: [a]\n".encode()
         self.put("配置/列表/0", "a")
         self.put("配置/列表/1", "b")
@@ -289,3 +283,8 @@ class OutputTests(LocaleCase):
             said = self.run_command("import", "--yes", *flags, stdin=io.BytesIO(file.encode())).stderr
             self.tkv("revert", "--yes", *shlex.split(said.partition("tkv revert ")[2]))
             self.assertEqual(self.stored(), {})
+
+    def test_no_undo_command_for_a_key_that_cannot_be_typed(self) -> None:
+        self.encoding = "iso8859-1"
+        result = self.run_command("import", "--yes", stdin=io.BytesIO('{"тест": 1}'.encode()))
+        self.assertNotIn("tkv revert", result.stderr)

@@ -29,7 +29,7 @@ LATE_IMPORTS: Final = {
     ".cli.admin.certs": ".app.pki.files.directory .app.pki.files.issuing .app.pki.files.signing",
     ".cli.command": ".gocompat.forms difflib unicodedata",
     ".cli.connections.target": ".cli.files .cli.terminal",
-    ".cli.encoding": ".text.printable ctypes rich.cells",
+    ".cli.encoding": ".text.printable rich.cells",
     ".cli.files": ".files.private",
     ".cli.keyspace.listing": ".cli.admin.whoami .console.permissions",
     ".cli.kv.lease": ".client.concurrency.lease",

@@ -13,7 +13,7 @@ import click
 from twistedkv.admin.users.invitations import is_only_local, issue_invitation
 from twistedkv.cli.admin.clustercerts import explaining_etcd, say
 from twistedkv.cli.command import Command
-from twistedkv.cli.encoding import permission_bytes
+from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.output import show
 from twistedkv.cli.session import connected
@@ -148,7 +148,7 @@ def new_user(channel: Channel, name: str, prefixes: Sequence[str], services: Seq
     from twistedkv.admin.users.teams import team_grants
 
     with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
-        grants = team_grants([permission_bytes(prefix).decode() for prefix in prefixes], services)
+        grants = team_grants([key_bytes(prefix).decode() for prefix in prefixes], services)
     return NewUser(channel, name, grants, say)
 
 

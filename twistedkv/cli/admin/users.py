@@ -13,7 +13,7 @@ from twistedkv.cli.admin.invitations import invite_user, new_user, prefixes_opti
 from twistedkv.cli.arguments import exact_arguments, from_key_option, partial_name_option, prefix_option, refuse_extra
 from twistedkv.cli.command import Group
 from twistedkv.cli.connections.target import password_in
-from twistedkv.cli.encoding import permission_bytes, typed_bytes
+from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.kv.prefixes import refuse_partial_name
 from twistedkv.cli.output import Fields, Line, UnquotedText, header_fields, quoted, show, show_confirmation, write_lines
@@ -355,9 +355,9 @@ def revoke_permission(arguments: tuple[str, ...], prefix: bool, from_key: bool) 
     key, end = _permission_range(keys, prefix, from_key)
     request = pb.AuthRoleRevokePermissionRequest(role=name, key=key, range_end=end)
     response = ask(methods.ROLE_REVOKE_PERMISSION, request)
-    given = permission_bytes(keys[0])
+    given = key_bytes(keys[0])
     what = b"range " + _interval(given, end) if end else b"key " + given
-    show_confirmation(response, b"Permission of %s is revoked from role %s" % (what, typed_bytes(name)))
+    show_confirmation(response, b"Permission of %s is revoked from role %s" % (what, key_bytes(name)))
 
 
 def show_role(name: str, response: pb.AuthRoleGetResponse) -> None:
@@ -397,7 +397,7 @@ def _permission_range(keys: Sequence[str], prefix: bool, from_key: bool) -> tupl
     """The key and the range end of a permission."""
     if prefix and from_key:
         raise CommandError("--from-key and --prefix flags are mutually exclusive", ExitStatus.BAD_ARGUMENTS)
-    key = permission_bytes(keys[0])
+    key = key_bytes(keys[0])
     if not key:  # Empty keys are invalid, so permissions for all keys start at the first valid key.
         refuse_extra(keys[1:], 'an empty KEY takes no END; for all keys, write "" --prefix')
         return b"\0", FROM_KEY if prefix or from_key else b""
@@ -407,4 +407,4 @@ def _permission_range(keys: Sequence[str], prefix: bool, from_key: bool) -> tupl
         if given:
             raise CommandError(f"unexpected endkey argument with {name} flag", ExitStatus.BAD_ARGUMENTS)
     refuse_extra(keys[2:], "run the command once for each key or range, and put quotes around a key with spaces")
-    return key, permission_bytes(keys[1])
+    return key, key_bytes(keys[1])

@@ -10,7 +10,7 @@ from typing import Final
 
 import click
 
-from twistedkv.cli.encoding import typed_text
+from twistedkv.cli.encoding import input_text
 from twistedkv.cli.failures import BAD_FORMAT, CommandError, ExitStatus
 from twistedkv.cli.options import FORMATS, GlobalSettings, print_settings
 from twistedkv.client.config import profiles as client_profiles
@@ -71,7 +71,7 @@ def lacks_password(settings: GlobalSettings) -> bool:
 
 def password_in(line: bytes) -> str:
     """The password in a line of standard input: all of it but the line break."""
-    return typed_text(line.rstrip(b"\r\n"))
+    return input_text(line.rstrip(b"\r\n"))
 
 
 def piped_password(read_line: Callable[[], bytes]) -> str | None:

@@ -22,6 +22,7 @@ from twistedkv.cli.completion import complete_key
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.curl.arguments import KEYS_PATH, CurlOperation, CurlOptions, parse_operations
 from twistedkv.cli.curl.server import choose_endpoint, find_target, log_in
+from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.options import complete_file
 from twistedkv.client.transport.endpoints import Endpoint
@@ -44,7 +45,7 @@ def _complete(context: click.Context, parameter: click.Parameter, incomplete: st
     if not incomplete.startswith(KEYS_PATH):
         return complete_file(context, parameter, incomplete)
     keys = complete_key(context, parameter, unquote(incomplete.removeprefix(KEYS_PATH), errors="surrogateescape"))
-    return [CompletionItem(KEYS_PATH + quote(os.fsencode(key.value))) for key in keys]
+    return [CompletionItem(KEYS_PATH + quote(key_bytes(key.value))) for key in keys]
 
 
 @click.command(cls=_PassingCommand, options_metavar="")
@@ -158,7 +159,7 @@ def _authorization(operation: CurlOperation, target: CommandTarget, endpoint: En
         return target.token
     if any(path.startswith(_GATEWAY_PATH) for path in operation.paths):
         return log_in(endpoint, target, timeout_s)  # etcd's gateway accepts a token, but no password.
-    return f"Basic {b64encode(os.fsencode(f'{target.user}:{target.password}')).decode()}"
+    return f"Basic {b64encode(key_bytes(f'{target.user}:{target.password}')).decode()}"
 
 
 def _addressed(operation: CurlOperation, endpoint: Endpoint) -> list[str]:

@@ -24,6 +24,7 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from twistedkv.cli.command import current_settings
+from twistedkv.cli.encoding import key_text
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.output import quoted
 from twistedkv.cli.session import open_channel, process_reactor, run_reactor
@@ -162,7 +163,7 @@ async def temporary_keys(channel: Channel, prefix: bytes, compact: bool = False)
     """Make sure that no key starts with ``prefix``, and in the end delete those that do, even after Ctrl-C."""
     end = prefix_end(prefix)
     if (await channel.unary(methods.RANGE, pb.RangeRequest(key=prefix, range_end=end, limit=1))).kvs:
-        hint = f"Delete with `tkv del --prefix {shlex.quote(os.fsdecode(prefix))}` first"
+        hint = f"Delete with `tkv del --prefix {shlex.quote(key_text(prefix))}` first"
         raise CommandError(f"prefix {quoted(prefix)} has keys. {hint}", ExitStatus.INVALID_INPUT)
     try:
         yield

@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 from twistedkv.admin.quotas import read_quotas
 from twistedkv.cli.arguments import separator_option
 from twistedkv.cli.command import Command, current_settings, prepare_long_run
-from twistedkv.cli.encoding import key_bytes, readable, typed_bytes
+from twistedkv.cli.encoding import key_bytes, readable
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.listing import split_key
 from twistedkv.cli.options import Duration
@@ -117,7 +117,7 @@ async def top(
         with suppress(CancelledError):  # Ctrl-C cancels the command.
             await _follow_users(channel, interval_s, count)
         return
-    counter = ChangeCounter(key_bytes(prefix), typed_bytes(separator), depth, interval_s)
+    counter = ChangeCounter(key_bytes(prefix), key_bytes(separator), depth, interval_s)
 
     start, end = prefix_range(counter.prefix)
     watcher = Watcher(channel, pb.WatchCreateRequest(key=start, range_end=end))

@@ -8,7 +8,7 @@ from dataclasses import replace
 import click
 
 from twistedkv.cli.command import Command, current_settings
-from twistedkv.cli.encoding import as_utf_8, columns, key_bytes, readable
+from twistedkv.cli.encoding import columns, key_bytes, readable
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.keyspace.revisions import parse_point, resolve_point
 from twistedkv.cli.keyspace.scan import RangeScan
@@ -133,7 +133,7 @@ def _printer(prefix: bytes, names_only: bool, show_secrets: bool) -> Iterator[Ca
 
 def has_secret(key: bytes, *values: bytes) -> bool:
     """Whether one of the values of a key looks like a secret. ``key`` includes its prefix."""
-    return any(looks_secret(as_utf_8(key), as_utf_8(value)) for value in values)
+    return any(looks_secret(key, value) for value in values)
 
 
 def _difference_value(diff: KeyDifference, is_hidden: bool) -> dict[str, object]:
@@ -161,7 +161,6 @@ def difference_lines(diff: KeyDifference, names_only: bool, is_hidden: bool) -> 
 
 def shortened(value: bytes, width: int = VALUE_WIDTH) -> str:
     """The beginning of a value in one line of at most ``width`` columns."""
-    value = as_utf_8(value)
     text = printable(value[: 4 * width])
     if columns(text) <= width and len(value) <= 4 * width:
         return text
@@ -173,8 +172,6 @@ def shortened(value: bytes, width: int = VALUE_WIDTH) -> str:
 
 def value_changes(old: bytes, new: bytes) -> Iterator[str]:
     """The lines that differ between two values, with their context."""
-    if as_utf_8(old) != as_utf_8(new):  # Otherwise only the encoding differs, and the bytes show that.
-        old, new = as_utf_8(old), as_utf_8(new)
     # An empty value needs no note: its side has no lines, and the callers say whether the key exists.
     return styled_lines(line_diff(old or None, new or None, _DIFF_LIMITS))
 

@@ -15,7 +15,7 @@ import click
 from twisted.internet.threads import deferToThreadPool
 
 from twistedkv.cli.command import Command, current_settings, prepare_long_run
-from twistedkv.cli.encoding import key_bytes, typed_text
+from twistedkv.cli.encoding import key_bytes, key_text
 from twistedkv.cli.failures import CommandError, as_command_error
 from twistedkv.cli.keyspace.diff import value_changes
 from twistedkv.cli.options import cluster_options
@@ -92,7 +92,8 @@ class _EditSession:
             # `get --print-value-only` would add a line break to the value.
             tkv = shlex.join(["tkv", *cluster_options(current_settings(), with_variables=False)])
             save = f"{tkv} curl --fail -o FILE /kv/{quote(self._key, safe='')}"
-            store = f"{tkv} put --ignore-lease -- {shlex.quote(typed_text(self._key))} < FILE"
+            key = key_text(self._key)
+            store = f"{tkv} put --ignore-lease -- {shlex.quote(key) if key.isprintable() else 'KEY'} < FILE"
             raise CommandError("the value is binary", hint=f"save it with `{save}`, store it with `{store}`") from None
         except ValueError as error:
             raise CommandError(f"the value is not JSON: {error}") from None

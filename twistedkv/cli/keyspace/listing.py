@@ -9,7 +9,7 @@ import click
 from twistedkv.cli.arguments import revision_option, separator_option
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.connections.target import CommandTarget
-from twistedkv.cli.encoding import key_bytes, readable, typed_bytes
+from twistedkv.cli.encoding import key_bytes, readable
 from twistedkv.cli.keyspace.scan import RangeScan, count_keys
 from twistedkv.cli.output import show
 from twistedkv.cli.session import run_connected
@@ -192,7 +192,7 @@ def _read_directory(
     """Count the keys below ``prefix``, which gets a separator at its end if it has none."""
     directory = key_bytes(prefix if not prefix or prefix.endswith(separator) else prefix + separator)
     return directory, run_connected(
-        lambda channel: read_tree(channel, directory, typed_bytes(separator), depth, revision, sizes)
+        lambda channel: read_tree(channel, directory, key_bytes(separator), depth, revision, sizes)
     )
 
 
@@ -208,7 +208,7 @@ def _tree_lines(name: str, root: TreeNode, separator: str) -> Iterator[str]:
     def lines(node: TreeNode, indent: str) -> Iterator[str]:
         for at, (name, part) in enumerate(node.parts.items(), 1):
             is_last = at == len(node.parts)
-            is_branch = part.keys > 1 or name.endswith(typed_bytes(separator))
+            is_branch = part.keys > 1 or name.endswith(key_bytes(separator))
             yield f"{indent}{'└── ' if is_last else '├── '}{_label(readable(name), part, is_branch)}"
             yield from lines(part, indent + ("    " if is_last else "│   "))
 

@@ -10,7 +10,7 @@ from typing import Final
 import click
 
 from twistedkv.cli.command import current_settings
-from twistedkv.cli.encoding import readable, typed_text
+from twistedkv.cli.encoding import key_text, readable
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.preview import change_lines, omitted_names, warning_lines
 from twistedkv.cli.options import cluster_options
@@ -254,7 +254,7 @@ class PlanReview:
 
 async def _can_revert(channel: Channel, plan: Plan) -> bool:
     """Whether ``tkv revert`` can undo the plan: the user can type the name of its key or folder, and may read it."""
-    if not typed_text(plan.place).isprintable():
+    if not key_text(plan.place).isprintable():
         return False
     if plan.count > 1:
         start, end = prefix_range(plan.place)
@@ -268,7 +268,7 @@ async def _can_revert(channel: Channel, plan: Plan) -> bool:
 
 def _revert_command(plan: Plan, revision: int, until: int, has_leases: bool) -> str:
     """The command that undoes a plan. ``until`` is the plan's last revision, or 0 if that is not known."""
-    path = typed_text(plan.place)
+    path = key_text(plan.place)
     words = ["tkv", *cluster_options(current_settings()), "revert", f"--to={revision}"]
     if until:
         words.append(f"--until={until}")

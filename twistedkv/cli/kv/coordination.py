@@ -1,6 +1,5 @@
 """``lock`` and ``elect``, which are compatible with etcdctl's commands."""
 
-import os
 import signal
 from collections.abc import Sequence
 from contextlib import suppress
@@ -11,7 +10,7 @@ from twisted.internet.defer import CancelledError, Deferred
 
 from twistedkv.agent.supervisor import KILL_AFTER_S, Program, SignalForwarder
 from twistedkv.cli.command import Command, prepare_long_run
-from twistedkv.cli.encoding import key_bytes, typed_bytes
+from twistedkv.cli.encoding import key_bytes, key_text
 from twistedkv.cli.failures import CommandError, ExitStatus, SignalError
 from twistedkv.cli.options import WholeSeconds
 from twistedkv.cli.output import show_response
@@ -107,7 +106,7 @@ def elect(arguments: tuple[str, ...], listen: bool) -> None:
     async def lead(channel: Channel) -> None:
         async with Lease(channel, _ELECTION_TTL_S) as lease:
             election = Election(channel, name, lease)
-            await election.campaign(typed_bytes(arguments[1]))
+            await election.campaign(key_bytes(arguments[1]))
             if not await _hold_key(channel, lease, election):
                 raise CommandError("elect: session expired")
             await election.resign()
@@ -134,7 +133,7 @@ async def _run_with_lock(
 
     watching = Deferred.fromCoroutine(_until_lost(channel, lease, held))
     watching.addCallbacks(warn, lambda failure: failure.trap(CancelledError))
-    environment = {"ETCD_LOCK_KEY": os.fsdecode(held.key), "ETCD_LOCK_REV": str(held.header.revision)}
+    environment = {"ETCD_LOCK_KEY": key_text(held.key), "ETCD_LOCK_REV": str(held.header.revision)}
     abandoned_s = min(KILL_AFTER_S, ttl_s / 3)  # A lease that is renewed in time has two thirds of its TTL left.
     try:
         with SignalForwarder(channel.reactor) as signals:

@@ -20,7 +20,7 @@ from twistedkv.cli.arguments import (
 )
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.completion import complete_key
-from twistedkv.cli.encoding import key_bytes, typed_bytes
+from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error, with_lease_id_hint
 from twistedkv.cli.options import complete_words
 from twistedkv.cli.output import show_response
@@ -222,7 +222,7 @@ def put_request(
             raise CommandError("put command needs only 1 argument when 'ignore-value' is set", ExitStatus.BAD_ARGUMENTS)
     elif len(arguments) > 1:
         refuse_extra(arguments[2:], 'put quotes around text with spaces, as in `put KEY "two words"`')
-        value = typed_bytes(arguments[1])
+        value = key_bytes(arguments[1])
     elif not (value := sys.stdin.buffer.read()):
         raise CommandError(usage, ExitStatus.BAD_ARGUMENTS)
     with as_command_error(ValueError, text="bad lease ID ({}), expecting ID in Hex", status=ExitStatus.BAD_ARGUMENTS):

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import click
 
-from twistedkv.cli.encoding import locale_encoding, typed_text
+from twistedkv.cli.encoding import input_text
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.gocompat.words import from_unclosed_quote, split_words
 
@@ -49,13 +49,11 @@ class InputLines:
 
 
 def trimmed(line: str) -> str:
-    """A line without the white space at its ends. Like etcdctl, know other spaces than ASCII's only in UTF-8.
+    """A line without the white space at its ends.
 
-    Such a space is refused after a word without quotes, because it would be a part of that word anywhere else.
+    A space that is not ASCII is refused after a word without quotes, because anywhere else it is a part of that word.
     """
     line = line.strip(string.whitespace)
-    if locale_encoding() != "utf-8":
-        return line
     text = line.strip(string.whitespace + "".join(_OTHER_SPACE.findall(line)))
     if text and text[-1] not in "'\"" and (space := _OTHER_SPACE.match(line.partition(text)[2])):
         hint = "remove it, or put the word in quotes"
@@ -65,7 +63,7 @@ def trimmed(line: str) -> str:
 
 def typed_line(data: bytes) -> str:
     """Decode a line, without the byte order mark with which a file may begin."""
-    return typed_text(data.removeprefix(b"\xef\xbb\xbf"))
+    return input_text(data).removeprefix("\ufeff")
 
 
 def typed_words(line: str) -> list[str]:

@@ -11,7 +11,7 @@ import click
 from twistedkv.cli.arguments import exact_arguments
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.connections.target import lacks_password, piped_password
-from twistedkv.cli.encoding import key_bytes, typed_bytes
+from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, lease_id_hint, with_lease_id_hint
 from twistedkv.cli.kv.keys import ask_deleting, delete, delete_request, get, put, put_request, range_request
 from twistedkv.cli.kv.lines import InputLines, trimmed, typed_words
@@ -120,7 +120,7 @@ def parse_compare(line: str) -> pb.Compare:
         expected = unescape(value)
         compare = pb.Compare(key=key_bytes(unescape(key)), target=code, result=_COMPARE_RESULTS[operator])
         if field == "value":
-            compare.value = typed_bytes(expected)
+            compare.value = key_bytes(expected)
         else:
             setattr(compare, field, parse_int(expected, 16 if field == "lease" else 10))
     except ValueError:

@@ -16,7 +16,7 @@ from twistedkv.agent.supervisor import KILL_AFTER_S, Program, reaping_orphans
 from twistedkv.cli.arguments import prefix_option, prev_kv_option, refuse_extra
 from twistedkv.cli.command import Command, arguments_after_dashes, current_settings, prepare_long_run
 from twistedkv.cli.completion import complete_key
-from twistedkv.cli.encoding import key_bytes
+from twistedkv.cli.encoding import key_bytes, key_text
 from twistedkv.cli.failures import CommandError, ExitStatus, hint
 from twistedkv.cli.kv.lines import typed_line, typed_words
 from twistedkv.cli.output import Fields, Line, UnquotedText, header_fields, pair_fields, pair_lines, quoted, show
@@ -271,8 +271,8 @@ async def _run_for_event(
     environment = {
         "ETCD_WATCH_REVISION": str(revision),
         "ETCD_WATCH_EVENT_TYPE": quoted(Event.EventType.Name(event.type)),
-        "ETCD_WATCH_KEY": quoted(event.kv.key),
-        "ETCD_WATCH_VALUE": quoted(event.kv.value),
+        "ETCD_WATCH_KEY": key_text(quoted(event.kv.key).encode()),
+        "ETCD_WATCH_VALUE": key_text(quoted(event.kv.value).encode()),
     }
     running = Program(reactor, program, environment, signals_group=signals_group, abandoned_s=KILL_AFTER_S)
     try:

@@ -1,6 +1,5 @@
 """``quota``: the limits of prefixes and users."""
 
-import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -12,7 +11,7 @@ from twistedkv.admin.quotas import QuotaKind, QuotaSubject, QuotaUsage, merge, q
 from twistedkv.cli.arguments import partial_name_option
 from twistedkv.cli.command import Group, current_settings
 from twistedkv.cli.completion import complete_key, quietly
-from twistedkv.cli.encoding import as_utf_8, key_bytes
+from twistedkv.cli.encoding import key_bytes, key_text
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.kv.prefixes import refuse_partial_name
 from twistedkv.cli.output import show
@@ -75,7 +74,7 @@ def _complete_quota(kind: QuotaKind) -> _Completer:
 
 
 def _starting_with(incomplete: str, names: Sequence[bytes]) -> list[CompletionItem]:
-    return [CompletionItem(name) for name in map(os.fsdecode, names) if name.startswith(incomplete)]
+    return [CompletionItem(name) for name in map(key_text, names) if name.startswith(incomplete)]
 
 
 def _subject_options(complete_prefix: _Completer, complete_user: _Completer) -> _Decorator:
@@ -292,7 +291,7 @@ def _options_of(subject: Quota) -> str:
 def _text_of(subject: Quota, *, may_be_login: bool = False) -> str:
     """Describe a quota's subject. With ``may_be_login``, hide what follows a colon, which is probably a password."""
     if subject.HasField("prefix"):
-        return f"the prefix {_quoted(subject.prefix)}"
+        return f"the prefix {quoted_name(subject.prefix)}"
     if subject.every_user:
         return "every user"
     name, colon, _ = subject.user.partition(":")
@@ -312,7 +311,7 @@ def _show_removal(subject: Quota, notes: Sequence[str]) -> None:
 
 def _sentence(subject: QuotaSubject) -> str:
     limits = _listed([_amount(usage, usage.limit or 0) for usage in subject.limited], "and")
-    name = f"the prefix {_quoted(subject.name)}" if subject.kind is QuotaKind.PREFIX else subject.text
+    name = f"the prefix {quoted_name(subject.name)}" if subject.kind is QuotaKind.PREFIX else subject.text
     text = f"{name[0].upper()}{name[1:]} is limited to {limits}."
     return f"{text} The quota only warns." if subject.warn else text
 
@@ -345,9 +344,6 @@ async def _prefix_notes(channel: Channel, subject: QuotaSubject) -> list[str]:
             start, end = prefix_range(other)
             request = pb.RangeRequest(key=start, range_end=end, count_only=True)
             if other != prefix and (found := (await channel.unary(methods.RANGE, request)).count):
-                return [f"No key starts with {_quoted(prefix)}, but {_quoted(other)} has {counted(found, 'key')}."]
-    return [f"No key starts with {_quoted(prefix)} yet."]
-
-
-def _quoted(prefix: bytes) -> str:
-    return quoted_name(as_utf_8(prefix))
+                keys = counted(found, "key")
+                return [f"No key starts with {quoted_name(prefix)}, but {quoted_name(other)} has {keys}."]
+    return [f"No key starts with {quoted_name(prefix)} yet."]

@@ -12,7 +12,6 @@ from twistedkv.agent.environment import ProgramEnvironment, exec_program, superv
 from twistedkv.agent.supervisor import find_program, run_program
 from twistedkv.agent.supervisor.restarts import SPREAD_PAUSES, RestartLock, RestartTiming, group_of
 from twistedkv.cli.command import Command, prepare_long_run
-from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.services.log import log_to_terminal
 from twistedkv.cli.services.options import (
@@ -119,9 +118,6 @@ def run(
     if not program or "" in prefixes:
         raise CommandError("specify a prefix and a program: run --env PREFIX -- PROGRAM", ExitStatus.BAD_ARGUMENTS)
     path, allowed = find_program(program[0]), [name.upper() for names in allow for name in names.split(",")]
-    for prefix in prefixes:
-        key_bytes(prefix)  # Only for its warning.
-
     source = partial(
         ProgramEnvironment, prefixes=prefixes, allowed=allowed, separator=separator, name_prefix=name_prefix
     )

@@ -1,6 +1,5 @@
 """``service serve``: answers questions about services by DNS and HTTP."""
 
-import os
 import re
 from codecs import BOM_UTF8
 from contextlib import AsyncExitStack, ExitStack, suppress
@@ -26,7 +25,7 @@ from twistedkv.agent.nodes import DEFAULT_DATACENTER, Node, default_node
 from twistedkv.agent.supervisor import SignalForwarder, run_until
 from twistedkv.agent.supervisor.readiness import notify_ready
 from twistedkv.cli.command import Command, prepare_long_run
-from twistedkv.cli.encoding import key_bytes
+from twistedkv.cli.encoding import key_bytes, readable
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.services.listing import reading_instances
@@ -289,7 +288,7 @@ async def _begin(task: AgentRegistry | ExposedMirror, permission: str, stack: As
     try:
         await stack.enter_async_context(task)
     except PermissionDeniedError as error:
-        hint = f"grant this user the permission {permission} for the prefix {os.fsdecode(task.prefix)}"
+        hint = f"grant this user the permission {permission} for the prefix {readable(task.prefix)}"
         raise CommandError(error.text, hint=hint) from error
 
 
