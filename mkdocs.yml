@@ -57,7 +57,6 @@ nav:
       - Troubleshooting: docs/troubleshooting.md
   - Reference:
       - Commands: docs/reference/commands.md
-      - Encodings: docs/reference/encodings.md
       - Server options: docs/configuration.md
       - Python API: docs/reference/python.md
       - Locks in threads and tasks: docs/reference/locks.md

@@ -75,21 +75,6 @@ class PageTests(DocumentationCase):
         self.assert_value("config/db/primary", "192.0.2.9")  # The transaction's condition has held.
         self.run_block(Block("", "console", "$ tkv get workers/1\n"))
 
-    def test_reference_encodings(self) -> None:
-        """The examples store the keys and values that the page names."""
-        self.run_block(Block("", "sh", "twistedkv --data-dir=data\n"))
-        self.run_block(Block("", "sh", "export LC_ALL=C.UTF-8\n"))
-        self.run_page(PAGES["reference/encodings.md"])
-        self.assertEqual(
-            (self.directory / "keys.txt").read_bytes().split(), ["menu/开关".encode(name) for name in ("gbk", "utf-8")]
-        )
-        self.assert_value("note", "\N{EN DASH}help")
-        self.assert_value("张三\u3000经理", "on")
-        self.assert_value("switch", "开关")
-        self.assert_value("shop/city", "杭州")
-        self.assert_value("sizes/size", "¼Ö")
-        self.assert_value("names/\u3000name", "ann")
-
     def test_running(self) -> None:
         """A server starts from flags, from a file, as a daemon of twistd, and from the application file."""
         self.run_page(section("running.md", "Running a server"))
