@@ -12,7 +12,7 @@ import click
 
 from twistedkv.cli.arguments import partial_name_option, revision_option
 from twistedkv.cli.command import Command
-from twistedkv.cli.encoding import key_bytes, readable, typed_text
+from twistedkv.cli.encoding import key_bytes, key_text, readable
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.files import STREAM, open_output, seekable_input
 from twistedkv.cli.keyspace.diff import show_secrets_option
@@ -156,8 +156,8 @@ class _ImportMessages(ReviewMessages):
             return "The import deletes nothing."
         if folder == self._prefix:
             return "To delete such keys, add --prune."
-        options = [f"--from={typed_text(old + folder.removeprefix(new))}"]
-        options += [f"--to={typed_text(folder)}"] if old != new else []
+        options = [f"--from={key_text(old + folder.removeprefix(new))}"]
+        options += [f"--to={key_text(folder)}"] if old != new else []
         if not "".join(options).isprintable():
             return "The import deletes nothing."
         return f"To delete such keys, import only that folder, with {shlex.join(options)} --prune."

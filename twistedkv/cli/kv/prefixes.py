@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from twistedkv.cli.encoding import as_utf_8
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.output import quoted
 from twistedkv.client import methods
@@ -22,20 +21,20 @@ if TYPE_CHECKING:  # slow to import
 def warn_of_overlap(overlap: PrefixOverlap) -> None:
     """Warn if the prefix has selected a key that is probably not meant."""
     if overlap.unintended is not None:
-        click.echo(f"Warning: {slash_advice(as_utf_8(overlap.prefix), as_utf_8(overlap.unintended))}", err=True)
+        click.echo(f"Warning: {slash_advice(overlap.prefix, overlap.unintended)}", err=True)
 
 
 def refuse_partial_name(prefix: bytes, example: bytes | None = None) -> None:
     """Refuse a prefix that selects ``example`` outside its folder, or may select such a key later."""
     if may_lack_slash(prefix):
-        text = f"the prefix {_shown(prefix)} also selects keys such as {_shown(example or prefix + b'-old/a')}"
+        text = f"the prefix {quoted(prefix)} also selects keys such as {quoted(example or prefix + b'-old/a')}"
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS, _advice(prefix))
 
 
 def refuse_joined_names(old: bytes, new: bytes, rest: bytes = b"db/host") -> None:
     """Refuse to replace the prefix ``old`` by ``new`` if that leaves no separator before the ``rest`` of a key."""
     if rest[:1] not in b"/" and may_lack_slash(new) and not may_lack_slash(old):
-        text = f"a key such as {_shown(old + rest)} would become {_shown(new + rest)}"
+        text = f"a key such as {quoted(old + rest)} would become {quoted(new + rest)}"
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS, _advice(new))
 
 
@@ -69,8 +68,4 @@ async def find_overlap(channel: Channel, prefix: bytes, revisions: Iterable[int]
 
 
 def _advice(prefix: bytes) -> str:
-    return f"for the folder, write {_shown(prefix + b'/')}; to use the prefix as it is, add --partial-name"
-
-
-def _shown(key: bytes) -> str:
-    return quoted(as_utf_8(key))
+    return f"for the folder, write {quoted(prefix + b'/')}; to use the prefix as it is, add --partial-name"
