@@ -1,4 +1,4 @@
-r"""Parses the dialects of INI for ``import``. An error never shows a line, because it may contain a password.
+"""Parses the dialects of INI for ``import``. An error never shows a line, because it may contain a password.
 
 ``cnf`` is MySQL's dialect, and ``python-ini`` that of ``configparser``. ``ini`` is PHP's, but refuses a line that the
 others read differently. For example:
@@ -7,13 +7,14 @@ others read differently. For example:
     a = "x" ; y     x          refused    "x" ; y
     a = x # y       refused    x          x # y
     a = x;y         refused    x;y        x;y
-    a = C:\new      C:\new     C:, a line break, ew
+
+``configparser`` does not tell the line of a setting, which these errors need.
 """
 
 import re
 from typing import Any, Final
 
-from twistedkv.keyspace.parsing import UNICODE_SPACE, WRONG_INDENTATION, RecordError, repeated_name
+from twistedkv.keyspace.parsing import UNICODE_SPACE, WRONG_SPACE, RecordError, repeated_name
 
 _SECTION: Final = re.compile(r"\[\s*+([^][]+)\]\s*(?:[#;].*)?")
 _SWITCH: Final = re.compile(r"([\w.-]+)(?:\s+[#;].*)?")  # A name without a value.
@@ -69,7 +70,7 @@ def _setting(line: str, dialect: str) -> tuple[str, list[str]]:
     if line.startswith(("!include", ".include")):
         raise ValueError("directives such as !includedir are not followed; remove the line, and import each file")
     if UNICODE_SPACE.match(line):  # Spaces without width are not stripped.
-        raise ValueError(WRONG_INDENTATION)
+        raise ValueError(WRONG_SPACE)
     if not (found := (_MYSQL_SETTING if dialect == "cnf" else _SETTING).fullmatch(line)):
         raise ValueError("expected [section] or name = value")
     name, separator, text = found.groups()

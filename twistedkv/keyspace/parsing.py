@@ -1,12 +1,13 @@
 """The types and constants that the parsers of ``import`` share."""
 
 import re
+import unicodedata
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 # These look like indentation or are invisible, but YAML and Java's properties read them as text.
 UNICODE_SPACE: Final = re.compile(r"[\xa0\u1680\u2000-\u200b\u202f\u205f\u2060\u3000\ufeff]")
-WRONG_INDENTATION: Final = "it is indented with a full-width, no-break or other Unicode space; use ordinary spaces"
+WRONG_SPACE: Final = "it has a full-width, no-break or other Unicode space; indent and separate with ordinary ones"
 
 type Warn = Callable[[str], None]
 """A function that is called with a warning wherever the keys may differ from what the file's author has meant."""
@@ -34,3 +35,10 @@ class RecordError(ValueError):
 
 def repeated_name(first_line: int, line: int) -> RecordError:
     return RecordError(f"line {line} repeats a name of line {first_line}; join the two, or remove one")
+
+
+def character_at(text: str, at: int) -> str:
+    """Name the character at a syntax error, which may be invisible. Letters and digits may belong to a password."""
+    found = text[at : at + 1]
+    name = found and not found.isalnum() and unicodedata.name(found, "")
+    return f", at the character {name}" if name else ""

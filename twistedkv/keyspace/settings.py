@@ -1,6 +1,7 @@
 """Parses TOML, Java's properties and ``.env`` for ``import``. Values keep their spelling.
 
-An error names the line, but does not show it, because it may contain a password.
+An error names the line, but does not show it, because it may contain a password. tomlkit and python-dotenv take more
+than twice as long, and javaproperties needs quadratic time for a value with many continued lines.
 """
 
 import re
@@ -9,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from twistedkv.files.lines import toml_problem
-from twistedkv.keyspace.parsing import UNICODE_SPACE, WRONG_INDENTATION, RecordError, Unquoted
+from twistedkv.keyspace.parsing import UNICODE_SPACE, WRONG_SPACE, RecordError, Unquoted, character_at
 
 _TOML_TOKEN: Final = re.compile(
     r"""(?P<string> "{3} (?:[^\\]|\\.)*? "{3,5} | '{3} .*? '{3,5} | " (?:[^"\\]|\\.)* " | '[^']*' )
@@ -37,7 +38,8 @@ def read_toml(text: str) -> dict[str, Any]:
     try:
         typed = tomllib.loads(text)
     except ValueError as error:
-        raise RecordError(f"invalid TOML: {toml_problem(error, text)}") from None
+        found = character_at(text, error.pos) if isinstance(error, tomllib.TOMLDecodeError) else ""
+        raise RecordError(f"invalid TOML: {toml_problem(error, text)}{found}") from None
     return dict(_mark_unquoted(tomllib.loads(_quote_values(text)), typed))
 
 
@@ -89,7 +91,7 @@ def read_properties(text: str) -> Iterator[tuple[str, str]]:
         if _BROKEN_ESCAPE.match(line):
             raise RecordError(f"line {number}: \\u needs four hex digits; write a backslash as \\\\")
         if UNICODE_SPACE.match(line):
-            raise RecordError(f"line {number}: {WRONG_INDENTATION}")
+            raise RecordError(f"line {number}: {WRONG_SPACE}")
         if parts and line.strip(" \t\f"):
             yield _unescape(parts["name"]), _unescape(parts["value"])
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final, TextIO
 
 from twistedkv.files.lines import CONTROL_CHARACTER
-from twistedkv.keyspace.parsing import WRONG_INDENTATION, ParsedItem, RecordError, Unquoted, repeated_name
+from twistedkv.keyspace.parsing import WRONG_SPACE, ParsedItem, RecordError, Unquoted, character_at, repeated_name
 
 if TYPE_CHECKING:
     from twistedkv.keyspace.yamlloader import YAMLNode
@@ -71,9 +71,9 @@ def read_json(file: TextIO) -> Iterator[ParsedItem]:
                 raise repeated_name(*(first_line + text.count("\n", 0, each) for each in _repeat(text, at))) from None
             except json.JSONDecodeError as error:
                 reason = error.msg.removesuffix(" at").removesuffix(" starting")
-                if text.startswith(("//", "/*", "#"), error.pos):
-                    reason = "JSON has no comments, so remove this one"
-                problem = f"line {first_line + error.lineno - 1}: invalid JSON: {reason}"
+                is_comment = text.startswith(("//", "/*", "#"), error.pos)
+                cause = "remove the comment" if is_comment else reason + character_at(text, error.pos)
+                problem = f"line {first_line + error.lineno - 1}: invalid JSON: {cause}"
                 if error.pos < len(text) - _LONGEST_TOKEN and not reason.startswith("Unterminated"):
                     break  # The next chunk cannot complete this record.
             else:
@@ -145,7 +145,7 @@ def read_yaml(file: TextIO) -> Iterator[ParsedItem]:
 
     try:
         if line := misindented_line(file):
-            raise RecordError(f"line {line}: {WRONG_INDENTATION}, or put the text in quotes")
+            raise RecordError(f"line {line}: {WRONG_SPACE}, or put the text in quotes")
         documents = (root for root in load_nodes(file) if root.kind != "scalar" or content_of(root))
         for root in documents:
             if root.kind == "sequence":

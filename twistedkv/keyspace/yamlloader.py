@@ -15,11 +15,12 @@ from twistedkv.keyspace.parsing import UNICODE_SPACE
 
 LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # Only libyaml accepts the tabs in JSON.
 
-# Ends before a Unicode space that begins a line, or precedes a name, a list item, a comment or the end of the line.
+# Ends before a Unicode space that begins a line, or follows the colon of a name, or precedes a name, a list item, a
+# comment or the end of the line.
 # A line may begin with a byte order mark, as in files that were concatenated.
 _MISINDENTED: Final = re.compile(
     rf"(?!\ufeff)(?:(?={UNICODE_SPACE.pattern})|[ \t-]*(?={UNICODE_SPACE.pattern}.*:(\s|$))"
-    rf"|[ \t]*(?={UNICODE_SPACE.pattern}[\s\u200b]*(-\s|#|-?$)))"
+    rf"|[ \t]*(?={UNICODE_SPACE.pattern}[\s\u200b]*(-\s|#|-?$))|[ \t-]*+[\w./-]++:(?={UNICODE_SPACE.pattern}))"
 )
 _RESOLVER: Final = yaml.resolver.Resolver()
 _KINDS: Final[dict[type, Any]] = {
@@ -56,7 +57,7 @@ def load_nodes(source: str | bytes | TextIO) -> Iterator[YAMLNode]:
 
 
 def misindented_line(file: TextIO) -> int | None:
-    """The first line outside quotes and block scalars that is indented with a Unicode space. Rewinds the file."""
+    """The first line outside quotes and block scalars that has a Unicode space as syntax. Rewinds the file."""
     lines = (part for line in file for part in line.splitlines())  # YAML also ends a line at U+0085 and U+2028.
     places = deque((number, found.end()) for number, line in enumerate(lines) if (found := _MISINDENTED.match(line)))
     file.seek(0)

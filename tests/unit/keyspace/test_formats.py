@@ -66,6 +66,7 @@ class IndentationTests(FileCase):
         for text in (
             *("a:\n__b: hunter2", "a:\n  _b: 1", "a:\n_ b: 1", "a:\n__- b\n__- c", "a:\n  _- b", "a:\n- _b: 1"),
             *("a: 1\n _# note", "a: 1\n_# note\nb: 2", "a: 1\n  _\n", "a: [\n_b]", 'a:\n  _"b": 1'),
+            *("a:\n  b:_hunter2", "a:\n- b:_1"),
         ):
             for space in SPACES:
                 self.assertRegex(self.refusal(text.replace("_", space), "a.yaml"), "^line 2: .*indent", text)
@@ -104,6 +105,10 @@ class IndentationTests(FileCase):
             self.assertEqual(values("\u3000a=1\n\u3000b=2", name), {"a": "1", "b": "2"})
             self.assertIn("line 2", self.refusal("a=1\n\u200bb=2", name))
         self.assertEqual(values("\\u3000a=\u3000b\\\n\u3000c", "a.properties"), {"\u3000a": "\u3000b\u3000c"})
+
+    def test_syntax_error_names_the_character(self) -> None:
+        for text, name in (('{"a":\xa0"hunter2"}', "a.json"), ('a =\xa0"hunter2"', "a.toml")):
+            self.assertIn("NO-BREAK SPACE", self.refusal(text, name))
 
     def test_blank_line_of_properties(self) -> None:
         """Java would make a key of a line that has only such a space."""

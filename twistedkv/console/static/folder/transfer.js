@@ -110,7 +110,8 @@ function ImportFields({ prefix, problem, onChange }) {
         <input value=${from} placeholder="the whole file" spellcheck=${false} onInput=${withValue(setFrom)} />
       </label>
     </div>
-    <p class="muted">Each key is the destination plus a name in the file. To restore an export, clear the destination.</p>
+    <p class="muted">Each key is the destination plus a name in the file.
+      To restore an export, clear the destination.</p>
     <div class="pair">
       <label>Format<select value=${format} onChange=${withValue(setFormat)}>
         <option value="">by the file's name</option>${FORMATS.map((each) => html`<option>${each}</option>`)}
