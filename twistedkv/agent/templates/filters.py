@@ -1,54 +1,28 @@
-"""The filters of templates, and the values that they work on.
-
-Bytes that are not UTF-8 are lone surrogates in a string (PEP 383), and become the same bytes again in the file.
-"""
+"""The filters of templates, and the spelling of values that are not text."""
 
 import base64
 import json
+import math
 import re
 import shlex
-from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final, NoReturn
+from collections.abc import Callable, Iterable, Iterator, Mapping, MappingView
+from contextlib import suppress
+from decimal import Decimal
+from functools import wraps
+from typing import Any, Final
 
 import yaml
-from jinja2 import Undefined
+from jinja2 import Undefined, pass_eval_context
+from jinja2.filters import FILTERS as BUILT_IN
+from jinja2.filters import make_attrgetter
 
 from twistedkv.agent.errors import CommandError
 from twistedkv.agent.http.catalog import described
-from twistedkv.agent.reads import text_of
+from twistedkv.agent.templates.values import Binary, Number, Value, number_of
 from twistedkv.client.discovery.instances import Instance
 
-
-class _Binary:
-    """A value that is not text. Any use but the filter ``base64`` is an error, so that it spoils no file by mistake."""
-
-    def __init__(self, stored: bytes, problem: str) -> None:
-        self._stored = stored
-        self._problem = problem
-
-    def _refuse(self, *_: object) -> NoReturn:
-        raise CommandError(f"{self._problem}; add the filter base64")
-
-    __str__ = __repr__ = __bool__ = __len__ = __iter__ = __int__ = __float__ = __eq__ = __hash__ = _refuse
-
-
-class _Marked(str):
-    """Text that is stored with a byte order mark, which only the filter ``base64`` keeps."""
-
-    _stored: bytes
-
-
-def value_of(key: bytes, stored: bytes) -> object:
-    """What a template gets for the value of a key."""
-    try:
-        text = text_of(key, stored)
-    except CommandError as error:
-        return _Binary(stored, str(error))
-    if text.encode() == stored:
-        return text
-    marked = _Marked(text)
-    marked._stored = stored
-    return marked
+# Jinja2's filters that call str on their arguments.
+_ON_TEXT: Final = "capitalize center e escape forceescape format lower replace safe string striptags title trim upper"
 
 
 def encoded(text: str) -> bytes:
@@ -57,15 +31,80 @@ def encoded(text: str) -> bytes:
 
 
 def written(value: object) -> object:
-    """Check a value that a template writes, and return it.
+    """What a template writes for a value: JSON for a boolean, a list or a mapping, and otherwise the value.
 
     Rejects what Jinja2 would write as ``<… at 0x7f…>``, such as ``keys("a/").items`` for the key ``a/items``.
     """
-    if isinstance(value, Iterator):
-        raise TypeError("a sequence cannot be written as it is; add a filter such as join or json")
-    if callable(value) and not isinstance(value, Undefined):
+    if isinstance(value, str | Undefined):
+        return value
+    if value is None or isinstance(value, Iterator | MappingView):
+        raise TypeError("null or a sequence cannot be written as it is; add a filter such as json or join")
+    if callable(value):
         raise TypeError('a function cannot be written; call it, or write ["items"] instead of .items for such a name')
-    return value
+    return _as_json(value) if isinstance(value, bool | list | tuple | Mapping | Instance) else value
+
+
+def modulo(left: Any, right: Any) -> object:
+    """The operator ``%``, which formats if ``left`` is text."""
+    if not isinstance(left, str):
+        return left % right
+    if isinstance(right, dict) and "%(" in left:
+        return left % {name: written(member) for name, member in right.items() if f"%({name})" in left}
+    return left % tuple(map(written, right if isinstance(right, tuple) else [right]))
+
+
+def _writing(name: str) -> Callable[..., object]:
+    """One of Jinja2's filters, which gets its arguments as :func:`written` returns them."""
+
+    @wraps(BUILT_IN[name])  # This also copies the mark of a filter that takes a context.
+    def call(*arguments: object, **named: object) -> object:
+        return BUILT_IN[name](*map(written, arguments), **{key: written(each) for key, each in named.items()})
+
+    return call
+
+
+@pass_eval_context
+def _join(context: Any, value: Iterable[object], d: object = "", attribute: str | None = None) -> object:
+    items = map(make_attrgetter(context.environment, attribute), value)
+    return BUILT_IN["join"](context, map(written, items), written(d))
+
+
+def _default(value: object, default_value: object = "", boolean: bool = False) -> object:
+    return value if isinstance(value, Value) and len(value) else BUILT_IN["default"](value, default_value, boolean)
+
+
+def _as_query(value: Any) -> object:
+    if isinstance(value, str) or not isinstance(value, Iterable):
+        return BUILT_IN["urlencode"](written(value))
+    pairs = value.items() if isinstance(value, dict) else value
+    return BUILT_IN["urlencode"]((name, written(member)) for name, member in pairs)
+
+
+@pass_eval_context
+def _as_attributes(context: object, value: dict[str, object], autospace: bool = True) -> object:
+    members = {name: written(member) for name, member in value.items() if member is not None}
+    return BUILT_IN["xmlattr"](context, members, autospace)
+
+
+def given(default: object, problem: str) -> object:
+    """Return a default, or raise CommandError if the template has given none."""
+    if default is ...:
+        raise CommandError(problem)
+    return default
+
+
+def _as_int(value: Any, default: object = ..., base: int = 10) -> object:
+    with suppress(TypeError, ValueError, OverflowError):
+        is_stored = isinstance(value, str | Number | Decimal)  # Only a computed number may lose its fraction.
+        return int(re.sub(r"\.0*\s*\Z", "", str(value)), base) if is_stored else int(value)
+    return given(default, "the value for the filter int is not an integer")
+
+
+def _as_float(value: Any, default: object = ...) -> object:
+    with suppress(TypeError, ValueError, OverflowError):
+        if math.isfinite(number := float(value)):
+            return number
+    return given(default, "the value for the filter float is not a number")
 
 
 def _plain(value: object) -> Any:
@@ -75,7 +114,8 @@ def _plain(value: object) -> Any:
     if isinstance(value, Iterable) and not isinstance(value, Undefined):
         return list(value)
     str(value)  # An undefined variable raises its own error here.
-    raise TypeError(f"{type(value).__name__} cannot be written as JSON")
+    what = "a number that no float can hold" if isinstance(value, Decimal) else type(value).__name__
+    raise TypeError(f"{what} cannot be written as JSON")
 
 
 def _as_json(value: object) -> str:
@@ -99,13 +139,9 @@ def _as_yaml(value: object) -> str:
     return yaml.safe_dump(plain, default_style=style, width=float("inf")).removesuffix("...\n").strip()
 
 
-def _as_shell(value: object) -> str:
-    return shlex.quote(str(written(value)))
-
-
 def _as_base64(value: object) -> str:
-    data = value._stored if isinstance(value, _Binary | _Marked) else encoded(_text(value, "base64"))
-    return base64.b64encode(data).decode()
+    stored = value._stored if isinstance(value, Binary | Value) else b""
+    return base64.b64encode(stored or encoded(_text(value, "base64"))).decode()
 
 
 def _from_base64(value: object) -> str:
@@ -120,25 +156,35 @@ def _from_base64(value: object) -> str:
 
 def _from_json(value: object) -> object:
     try:
-        return json.loads(_text(value, "from_json"))
+        return json.loads(_text(value, "from_json"), parse_float=number_of, parse_constant=number_of)
     except json.JSONDecodeError as error:
         # The error contains only the position, and not the value.
         raise CommandError(f"the value for from_json is not JSON: {error}") from None
 
 
 def _text(value: object, name: str) -> str:
-    text = str(value)  # An undefined variable or a binary value raises its own error here.
+    text = str(written(value))  # An undefined variable or a binary value raises its own error here.
     if isinstance(value, bytes):  # A template gets bytes from the method encode.
         return value.decode(errors="surrogateescape")
-    if not isinstance(value, str | int | float):
+    if not isinstance(value, str | int | float | Decimal):
         raise TypeError(f"the filter {name} needs text, not {type(value).__name__}")
     return text
 
 
-FILTERS: Final[dict[str, Callable[[object], object]]] = {
+FILTERS: Final[dict[str, Callable[..., object]]] = {
+    **{name: _writing(name) for name in _ON_TEXT.split()},
+    "int": _as_int,
+    "float": _as_float,
+    "join": _join,
+    "default": _default,
+    "d": _default,
+    "urlencode": _as_query,
+    "xmlattr": _as_attributes,
+    "items": lambda mapping: mapping.items(),  # Jinja2's gives nothing for an undefined variable.
+    "pprint": _as_json,
     "json": _as_json,
     "yaml": _as_yaml,
-    "shell": _as_shell,
+    "shell": lambda value: shlex.quote(str(written(value))),
     "base64": _as_base64,
     "from_json": _from_json,
     "from_base64": _from_base64,

@@ -3,18 +3,18 @@
 import os
 import re
 import traceback
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from jinja2 import BaseLoader, Environment, StrictUndefined, TemplateNotFound, TemplateSyntaxError, UndefinedError
-from jinja2.sandbox import SandboxedEnvironment
+from jinja2.nodes import Concat, Filter, TemplateData
+from jinja2.sandbox import SandboxedEnvironment, SandboxedFormatter
 from twisted.internet.task import deferLater
 
 from twistedkv.agent.errors import CommandError
-from twistedkv.agent.templates.filters import FILTERS, encoded, written
+from twistedkv.agent.templates.filters import FILTERS, encoded, modulo, written
 from twistedkv.agent.templates.functions import TemplateFunctions
 from twistedkv.agent.templates.lines import END_LINE, end_line, with_whole_lines
 from twistedkv.client.discovery.instances import Instance
@@ -60,8 +60,9 @@ class Template:
             keep_trailing_newline=True,
             trim_blocks=True,
             lstrip_blocks=True,
-            newline_sequence="\r\n" if "\r\n" in source else "\n",
+            newline_sequence="\r\n" if 2 * source.count("\r\n") > source.count("\n") else "\n",
         )
+        environment.binop_table["%"] = modulo
         environment.filters.update(FILTERS)
         environment.filters[END_LINE] = partial(end_line, line_end=environment.newline_sequence)
         environment.globals.update({name: getattr(functions, name) for name in _FUNCTIONS})
@@ -83,31 +84,48 @@ class Template:
         """
         last = used = dict(self._files.stamps)
         while True:
-            now = {path: _Stamp.of(path) for path in used}
+            now = {path: _stamp(path) for path in used}
             if now != used and now == last:
                 return
             last = now
             await deferLater(reactor, _EDIT_CHECK_S)
 
 
-@dataclass(frozen=True, slots=True)
-class _Stamp:
+def _stamp(path: Path) -> tuple[int, ...] | None:
     """A file's metadata, which differs after the file was written, replaced, or made readable."""
+    try:
+        found = path.stat()
+    except OSError:
+        return None
+    return found.st_ctime_ns, found.st_size, found.st_ino
 
-    changed_ns: int
-    size_bytes: int
-    inode: int
 
-    @classmethod
-    def of(cls, path: Path) -> _Stamp | None:
-        try:
-            found = path.stat()
-        except OSError:
-            return None
-        return cls(found.st_ctime_ns, found.st_size, found.st_ino)
+class _Formatter(SandboxedFormatter):
+    def convert_field(self, value: object, conversion: str | None) -> object:
+        return super().convert_field(written(value), conversion)
 
 
 class _Environment(SandboxedEnvironment):
+    intercepted_binops = frozenset("%")
+
+    def compile(self, source: str, name: str, filename: str) -> Any:  # type: ignore[override]
+        """Compile a file. If it has several kinds of line ends, each line keeps its own."""
+        tree = self.parse(with_whole_lines(source, filename), name, filename)
+        for joined in list(tree.find_all(Concat)):  # The operator ~ would call str.
+            joined.nodes = [Filter(each, "string", [], [], None, None, lineno=each.lineno) for each in joined.nodes]
+        ends = re.findall(r"\r\n?|\n", source)
+        for text in tree.find_all(TemplateData) if len(set(ends)) > 1 else ():
+            *lines, rest = text.data.split(self.newline_sequence)
+            text.data = "".join(line + ends[index] for index, line in enumerate(lines, text.lineno - 1)) + rest
+        tree.set_environment(self)
+        return super().compile(tree, name, filename)
+
+    def wrap_str_format(self, value: Any) -> Callable[..., str] | None:
+        if super().wrap_str_format(value) is None:
+            return None
+        fill = partial(_Formatter(self).vformat, value.__self__)
+        return partial(fill, ()) if value.__name__ == "format_map" else lambda *values, **named: fill(values, named)
+
     def join_path(self, template: str, parent: str) -> str:
         """Resolve a template's name relative to the file that refers to it."""
         return os.path.normpath(os.path.join(os.path.dirname(parent), str(template)))
@@ -119,19 +137,19 @@ class _Files(BaseLoader):
     def __init__(self, first: Path) -> None:
         self._directory = first.parent
         self.sources: dict[str, str] = {}  # The text of each file, by path.
-        self.stamps: dict[Path, _Stamp | None] = {}  # The stamp is None if the file was missing.
+        self.stamps: dict[Path, tuple[int, ...] | None] = {}
 
     def get_source(self, environment: Environment, template: str) -> tuple[str, str, None]:
         # A name may come from a key, whose writer must not get to read every file of this machine.
         if os.path.isabs(template) or os.pardir in Path(template).parts:
             raise ValueError(f"{template!r} is outside of the template's directory; put a symbolic link to it there")
         path = self._directory / template
-        return with_whole_lines(self.read(path), str(path)), str(path), None
+        return self.read(path), str(path), None
 
     def read(self, path: Path) -> str:
         """Read a file. Raises TemplateNotFound, which a template can ignore, or CommandError."""
         if str(path) not in self.sources:
-            self.stamps.setdefault(path, _Stamp.of(path))  # Take the stamp before reading, so that no edit is missed.
+            self.stamps.setdefault(path, _stamp(path))  # Take the stamp before reading, so that no edit is missed.
             try:
                 self.sources[str(path)] = decode_text(path.read_bytes())
             except FileNotFoundError as error:

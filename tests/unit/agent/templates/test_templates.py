@@ -172,7 +172,123 @@ class TemplateTests(_Case):
         self.assertIn("'adress'", str(self.assertRaises(CommandError, self.render, "{{ service('web')[0].adress }}")))
 
 
+class StoredValueTests(_Case):
+    """A template writes the stored values, or fails."""
+
+    def evaluate(self, expression: str, stored: str) -> str:
+        """Write an expression in which ``k`` is a key's value."""
+        self.keys[b"k"] = stored.encode()
+        return self.render(f"{{% set k = key('k') %}}{{{{ {expression} }}}}")
+
+    def assert_refused(self, expression: str, stored: str) -> None:
+        error = self.assertRaises(CommandError, self.evaluate, expression, stored)
+        self.assertNotIn(stored or "\0", str(error).removeprefix(str(self.file)))
+
+    def test_numbered_keys(self) -> None:
+        """Numbers in names are ordered by their value at any depth, also by the filters that sort."""
+        names = ["0", "2/x", "2/y/9", "2/y/10", "10/x", "11", "B", "c-9", "c-10", "c/1"]
+        self.keys = {f"r/{name}".encode(): b"" for name in sorted(names)}
+        for order in ("", "| select", "| reverse | sort", "| dictsort | map('first')"):
+            self.assertEqual(self.evaluate(f"keys('r/') {order} | join(' ')", "").split(), names)
+
+    def test_order_of_values(self) -> None:
+        self.keys |= {b"s/a": b"10", b"s/b": b"9"}
+        self.assertEqual(self.evaluate("keys('s/').values() | max", ""), "10")
+        self.assertEqual(self.evaluate("[k > key('s/b'), '9' >= k, k <= 'a']", "10"), "[true, false, true]")
+        self.assert_refused("k > '1.9'", "1.10")
+        self.assert_refused("k > '-1'", "-20")
+
+    def test_int_and_float(self) -> None:
+        for expression, stored, expected in (
+            ("k | int * 2", "500\n", "1000"),
+            ("k | int", "-08.0", "-8"),
+            ("k | int", "9007199254740993", "9007199254740993"),
+            ("k | int(base=16)", "0x1f", "31"),
+            ("k | int(7)", "2,000", "7"),
+            ("(k | int / 2) | int", "5", "2"),
+            ("k | float", "2.5e3", "2500.0"),
+            ("k | float(default=0)", "", "0"),
+        ):
+            self.assertEqual(self.evaluate(expression, stored), expected)
+        for stored in ("2,000", "", "10s", "nan", "inf", "1e999", "0x10"):
+            for expression in ("k | int", "k | float", "[k] | map('int') | sum"):
+                self.assert_refused(expression, stored)
+        for expression, stored in ("k | int", "2.5"), ("k | from_json | int", "2.5"), ("k | from_json | int", "null"):
+            self.assert_refused(expression, stored)
+
+    def test_json_spelling(self) -> None:
+        """On every way into the output, a value is spelled as in JSON, and a bare null is refused."""
+        for way in (
+            *("V", "'' ~ V", "[V] | join", "[{'a': V}] | join(attribute='a')", "['', ''] | join(V)", "V | string"),
+            *("[V] | map('string') | first", "'%s' | format(V)", "'%(a)s' | format(a=V)", "'%s' % V", "'%s' % (V,)"),
+            *("'%(a)s' % {'a': V, 'b': none}", "'{}'.format(V)", "'{0[0]}'.format([V])", "'{a}'.format_map({'a': V})"),
+            *("V | trim", "V | lower", "V | safe", "'-' | replace('-', V)", "V | center(1)"),
+        ):
+            expression = way.replace("V", "(k | from_json)")
+            for stored in ("false", "1.10", "1e3", "0.12345678901234567890", '[true, null, "a"]', '{"a": false}'):
+                self.assertEqual(self.evaluate(expression, stored), stored, way)
+            self.assertRaises(CommandError, self.evaluate, expression, "null")
+
+    def test_json_spelling_in_encodings(self) -> None:
+        for expression, expected in (
+            ("(k | from_json).a | shell", "false"),
+            ("(k | from_json).a | base64 | from_base64", "false"),
+            ("(k | from_json).a | urlencode", "false"),
+            ("k | from_json | urlencode", "a=false"),
+            ("k | from_json | items | urlencode", "a=false"),
+            ("dict(k | from_json, b=none) | xmlattr", ' a="false"'),
+            ("k | from_json | pprint", '{"a": false}'),
+            ("k | from_json | tojson", '{"a": false}'),
+        ):
+            self.assertEqual(self.evaluate(expression, '{"a": false}'), expected)
+
+    def test_json_numbers_keep_their_value(self) -> None:
+        self.assertEqual(self.evaluate("(k | from_json) * 2 ~ ' ' ~ 7 % 4", "1.50"), "3.0 3")
+        for stored in ("0.12345678901234567890", "1e400", "1e-400"):
+            for encoding in ("json", "yaml", "tojson"):
+                self.assert_refused(f"k | from_json | {encoding}", stored)
+
+    def test_text_as_another_type(self) -> None:
+        for expression, stored in (
+            *(("1 if k else 2", stored) for stored in ("false", "False\n", "off", "0")),
+            *((each, "500") for each in ("k * 2", "2 * k", "k + k", "k == 500", "k != 500.0", "k in [500]", "k > 1")),
+            ("k == true", "true"),
+            ("k | lower and 1", "OFF"),
+            ("k | join(',')", '["a", "b"]'),
+            ("k == typo", "abc"),
+            ("typo | items | list", "abc"),
+        ):
+            self.assert_refused(expression, stored)
+        self.patch(os, "environ", {"A": "false"})
+        self.assert_refused("not env('A')", "false")
+
+    def test_text_as_text(self) -> None:
+        for expression, stored, expected in (
+            ("k or 'b'", "", "b"),
+            ("1 if k else 2", "true", "1"),
+            ("k == 'false' and k != ''", "false", "true"),
+            ("k | default('b', true)", "0", "0"),
+            ("k | default('b', true)", "", "b"),
+            ("k + ':' + k ~ k", "80", "80:8080"),
+            ("k is iterable and k is string", "a", "true"),
+            ("k.split(',') | join(' ')", "a,b", "a b"),
+            ("k | indent(1) | truncate(9) | wordwrap", "1\n2", "1\n 2"),
+            ("service('web', k) | length", "0", "0"),
+        ):
+            self.assertEqual(self.evaluate(expression, stored), expected)
+
+
 class LineTests(_Case):
+    def test_mixed_line_ends(self) -> None:
+        """Each line keeps its own end."""
+        lines = ["a", "{% if 1 %}", "b{# c", "#}", "{{ 1 -}}", "d", "  {% endif %}", "{% raw %}e", "{% endraw %}f"]
+        written = {0: "a", 3: "b", 5: "1d", 7: "e", 8: "f"}
+        for usual, other in ("\n", "\r\n"), ("\r\n", "\n"):
+            for odd in range(len(lines)):
+                ends = [other if index == odd else usual for index in range(len(lines))]
+                expected = "".join(text + ends[index] for index, text in written.items())
+                self.assertEqual(self.render("".join(map(str.__add__, lines, ends))), expected)
+
     def test_lines_with_text(self) -> None:
         """A line with text keeps its end, as in Jinja2's manual."""
         for source in (
