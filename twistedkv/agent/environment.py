@@ -170,7 +170,7 @@ class ProgramEnvironment:
         """Read all variables at one revision. Raises CommandError if a program cannot have them."""
         self._reads = TrackedReads(self.channel)
         variables: dict[str, str] = {}
-        for prefix in map(os.fsencode, self.prefixes):
+        for prefix in (text.encode(errors="surrogateescape") for text in self.prefixes):
             # The prefix settings/shop must not match settings/shopping.
             folder = prefix + b"/" if prefix[-1:].isalnum() else prefix
             pairs = await self._reads.read(folder, True)

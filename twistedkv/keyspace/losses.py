@@ -1,6 +1,7 @@
 """Finds the settings of a file that typed settings may read differently, because keys have neither types nor quotes."""
 
 import json
+import re
 from collections import Counter
 from collections.abc import Collection
 from typing import Final
@@ -10,6 +11,7 @@ from twistedkv.text.printable import printable
 
 _MAX_NAMED: Final = 20  # A warning names this many keys, and counts the others.
 
+_JSON_START: Final = re.compile(r'\s*(?:[-"[{\d]|true|false|null|NaN|Inf)')  # Failed parsing is slow.
 _READER: Final = "the Python client's settings loader (mirror_settings)"
 _QUOTES: Final = f"quotes are not stored, so {_READER} needs the type str for"
 _SPELLING: Final = f"{_READER} reads a value that is not JSON as a string, so it needs a declared type for"
@@ -55,6 +57,8 @@ class ImportLosses:
 
 
 def _is_json(text: str) -> bool:
+    if not _JSON_START.match(text):
+        return False
     try:
         json.loads(text)
     except ValueError, RecursionError:

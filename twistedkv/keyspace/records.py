@@ -85,7 +85,6 @@ class _Reader:
         self._warn = warn
         self._has_one_item = has_one_item
         self._has_warned = False
-        self._names: set[str | bytes] = set()  # The names in the previous mapping of a list.
         # Whether all records of etcd so far lack a value, which etcd omits if it is empty. None before the first such
         # record.
         self.lacks_values: bool | None = None
@@ -97,6 +96,9 @@ class _Reader:
         content, self.flags = item.content, 0
         if not isinstance(content, dict):
             raise RecordError(f"{item.where} is not an object with a key and a value")
+        if item.is_listed and len(content) == 2 and type(content.get("key")) is type(content.get("value")) is str:
+            yield KeyValue(key=content["key"].encode(), value=content["value"].encode())  # Most records are like this.
+            return
         if _is_response(content):
             yield from self._response(item)
             return
@@ -138,10 +140,8 @@ class _Reader:
         return KeyValue(key=key, value=value, lease=int(_is_set(fields.get("lease"))))
 
     def _mapping(self, item: ParsedItem) -> Iterator[KeyValue]:
-        if item.is_listed:  # The rows of a table would overwrite each other.
-            if not item.source or not self._names.isdisjoint(item.content) or _has_record_field(item.content):
-                raise RecordError(f'{item.where} lacks "key" or "value"')
-            self._names = set(item.content)
+        if item.is_listed:
+            raise RecordError(f'{item.where} lacks "key" or "value"')
         if not item.source and self._nested == "values" and any(map(_has_parts, item.content.values())):
             raise RecordError(
                 "--nested=values requires JSON; convert the file, or omit the flag to get keys such as a/b"
@@ -191,10 +191,6 @@ def _record_fields(item: ParsedItem) -> dict[Any, Any] | None:
         fields = {name.lower(): value for name, value in fields.items()}
     has_value = not (_VALUE_FIELDS.isdisjoint(fields) and _ETCD_FIELDS.isdisjoint(fields))
     return fields if has_value and not _KEY_FIELDS.isdisjoint(fields) else None
-
-
-def _has_record_field(content: dict[Any, Any]) -> bool:
-    return any(name.lower() in _KEY_FIELDS | _VALUE_FIELDS for name in content)
 
 
 def _field(fields: dict[Any, Any], name: str, item: ParsedItem, is_encoded: bool) -> bytes:

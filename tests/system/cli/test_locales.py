@@ -46,6 +46,10 @@ class GBKTests(ProgramCase):
         said = self.tkv("lock", "商店", "--", "sh", "-c", 'echo "$0" "${ETCD_LOCK_KEY%/*}"', "状态")
         self.assertEqual(said, "状态 商店\n".encode("gbk"))
 
+    def test_prefix_of_variables(self) -> None:
+        self.tkv("put", "商店/port", "80")
+        self.assertEqual(self.tkv("run", "--env", "商店/", "--", "sh", "-c", "echo $PORT"), b"80\n")
+
     def test_locale_c_converts_nothing(self) -> None:
         self.tkv("put", "开关", "状态", LC_ALL="C")
         self.assertEqual(self.tkv("get", "--prefix", ""), "开关\n状态\n".encode("gbk"))

@@ -202,7 +202,7 @@ class RecordTests(FileCase):
             (b'{"header": {"revision": 2}, "count": 1}', "--count-only"),
             (b'{"header": {"cluster_id": 2}, "deleted": 1}', "another command"),
             (b'[{"name": "a", "value": "b"}]', "record 1 lacks"),
-            (b'[{"host": "a"}, {"host": "b"}]', "record 2 lacks"),
+            (b'[{"host": "a"}, {"host": "b"}]', "record 1 lacks"),
             (b"a: b: c", "mapping values are not allowed"),
             (b'[{"key": "\xff"}]', "not UTF-8"),
         ):

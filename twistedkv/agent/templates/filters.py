@@ -69,10 +69,6 @@ def _join(context: Any, value: Iterable[object], d: object = "", attribute: str 
     return BUILT_IN["join"](context, map(written, items), written(d))
 
 
-def _default(value: object, default_value: object = "", boolean: bool = False) -> object:
-    return value if isinstance(value, Value) and len(value) else BUILT_IN["default"](value, default_value, boolean)
-
-
 def _as_query(value: Any) -> object:
     if isinstance(value, str) or not isinstance(value, Iterable):
         return BUILT_IN["urlencode"](written(value))
@@ -176,8 +172,6 @@ FILTERS: Final[dict[str, Callable[..., object]]] = {
     "int": _as_int,
     "float": _as_float,
     "join": _join,
-    "default": _default,
-    "d": _default,
     "urlencode": _as_query,
     "xmlattr": _as_attributes,
     "items": lambda mapping: mapping.items(),  # Jinja2's gives nothing for an undefined variable.

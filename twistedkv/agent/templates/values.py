@@ -40,8 +40,9 @@ class Text(str):
         if not isinstance(other, str):
             self._refuse()
         result = test(numeric_order(self), numeric_order(other))
-        if _are_numbers(self, other) and result != test(Decimal(self), Decimal(other)):
-            self._refuse()  # 1.10 is less than 1.9 as a number, and greater as a version.
+        # 1.10 is less than 1.9 as a number, and greater as a version. Names are always in the order of versions.
+        if isinstance(self, Value) and _are_numbers(self, other) and result != test(Decimal(self), Decimal(other)):
+            self._refuse()
         return result
 
     def __eq__(self, other: object) -> bool:
@@ -71,11 +72,6 @@ class Value(Text):
     """The value of a key or of an environment variable."""
 
     _stored = b""  # This may begin with a byte order mark, which only the filter base64 keeps.
-
-    def __bool__(self) -> bool:
-        if self.strip().lower() in ("false", "no", "off", "0", "null"):
-            raise CommandError('any text passes a condition; compare the value, as in != "", or add from_json')
-        return len(self) > 0
 
 
 class Number(float):

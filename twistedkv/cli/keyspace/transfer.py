@@ -39,7 +39,7 @@ from twistedkv.keyspace.formats import FORMATS, format_of
 from twistedkv.keyspace.parsing import RecordError
 from twistedkv.keyspace.plans.kinds import ImportScope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
-from twistedkv.keyspace.prefixes import PrefixOverlap
+from twistedkv.keyspace.prefixes import PrefixOverlap, may_lack_slash
 from twistedkv.keyspace.records import ImportSource
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.text.plurals import counted
@@ -116,6 +116,7 @@ async def _write_all(
 async def _batches(source: ImportSource, path: Path, is_partial: bool) -> AsyncIterator[Sequence[KeyValue]]:
     """The keys to import. ``path`` is the file, or a copy of it."""
     overlap = PrefixOverlap(source.old)
+    needs_check = not is_partial and (may_lack_slash(source.old) or may_lack_slash(source.new))
     with open(path, "rb") as file:
         records = source.records(file, lambda text: click.echo(f"Warning: {text}.", err=True))
         while True:
@@ -123,7 +124,7 @@ async def _batches(source: ImportSource, path: Path, is_partial: bool) -> AsyncI
                 batch = list(islice(records, _BATCH_KEYS))
             if not batch:
                 break
-            for pair in () if is_partial else batch:
+            for pair in batch if needs_check else ():
                 if not pair.key.startswith(ATTRIBUTES):
                     rest = pair.key.removeprefix(source.new)
                     refuse_joined_names(source.old, source.new, rest)

@@ -191,6 +191,10 @@ class StoredValueTests(_Case):
         for order in ("", "| select", "| reverse | sort", "| dictsort | map('first')"):
             self.assertEqual(self.evaluate(f"keys('r/') {order} | join(' ')", "").split(), names)
 
+    def test_versions_as_names(self) -> None:
+        self.keys = {b"v/3.10": b"", b"v/3.9": b""}
+        self.assertEqual(self.evaluate("keys('v/') | sort | join(' ')", ""), "3.9 3.10")
+
     def test_order_of_values(self) -> None:
         self.keys |= {b"s/a": b"10", b"s/b": b"9"}
         self.assertEqual(self.evaluate("keys('s/').values() | max", ""), "10")
@@ -250,22 +254,20 @@ class StoredValueTests(_Case):
 
     def test_text_as_another_type(self) -> None:
         for expression, stored in (
-            *(("1 if k else 2", stored) for stored in ("false", "False\n", "off", "0")),
             *((each, "500") for each in ("k * 2", "2 * k", "k + k", "k == 500", "k != 500.0", "k in [500]", "k > 1")),
             ("k == true", "true"),
-            ("k | lower and 1", "OFF"),
             ("k | join(',')", '["a", "b"]'),
             ("k == typo", "abc"),
             ("typo | items | list", "abc"),
         ):
             self.assert_refused(expression, stored)
-        self.patch(os, "environ", {"A": "false"})
-        self.assert_refused("not env('A')", "false")
+        self.patch(os, "environ", {"A": "500"})
+        self.assert_refused("env('A') * 2", "500")
 
     def test_text_as_text(self) -> None:
         for expression, stored, expected in (
             ("k or 'b'", "", "b"),
-            ("1 if k else 2", "true", "1"),
+            ("k or 'b'", "0", "0"),
             ("k == 'false' and k != ''", "false", "true"),
             ("k | default('b', true)", "0", "0"),
             ("k | default('b', true)", "", "b"),
