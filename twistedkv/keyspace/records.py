@@ -149,7 +149,8 @@ class _Reader:
         if not item.source or self._nested == "keys":
             yield from self._leaves(b"", item.content, item.has_types)
             return
-        for name, value, written in members(item.source):
+        written = {} if all(isinstance(value, str) for value in item.content.values()) else dict(members(item.source))
+        for name, value in item.content.items():
             if isinstance(value, dict) and value and "/" not in name and not self._nested:
                 raise RecordError(
                     f'"{name}" is an object: add --nested=keys to make keys such as {name}/{next(iter(value))} of it, '
@@ -157,7 +158,7 @@ class _Reader:
                 )
             if "/" not in name:  # Otherwise the file maps complete keys to their raw values.
                 self.losses.check_value(name.encode(), value)
-            yield KeyValue(key=name.encode(), value=(value if isinstance(value, str) else written).encode())
+            yield KeyValue(key=name.encode(), value=(value if isinstance(value, str) else written[name]).encode())
 
     def _leaves(self, path: bytes, content: dict[Any, Any] | list[Any], has_types: bool) -> Iterator[KeyValue]:
         """A key for each value in nested settings. Its name is the path, in which list items have their index."""
@@ -205,7 +206,7 @@ def _field(fields: dict[Any, Any], name: str, item: ParsedItem, is_encoded: bool
         return _bytes(fields[name])
     if not item.source:
         raise RecordError(f"{item.where} has a {name} that is not text; put it in quotes")
-    return {name.lower(): written for name, _, written in members(item.source)}[name].encode()
+    return {name.lower(): written for name, written in members(item.source)}[name].encode()
 
 
 def _flags(value: object, item: ParsedItem) -> int:

@@ -39,14 +39,14 @@ _DECODER: Final = json.JSONDecoder(
 )
 
 
-def members(source: str) -> Iterator[tuple[str, Any, str]]:
-    """The name, value and text of each member of a valid JSON object."""
+def members(source: str) -> Iterator[tuple[str, str]]:
+    """The name and the text of each member of a valid JSON object."""
     at = 1
     while source[at := _after_punctuation(source, at)] != "}":
         name, at = _DECODER.raw_decode(source, at)
         start = _after_punctuation(source, at)
-        value, at = _DECODER.raw_decode(source, start)
-        yield name, value, source[start:at]
+        _, at = _DECODER.raw_decode(source, start)
+        yield name, source[start:at]
 
 
 def _after_punctuation(text: str, at: int) -> int:
