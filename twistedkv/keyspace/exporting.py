@@ -16,7 +16,7 @@ from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.pb.kv_pb2 import KeyValue
 
 # PyYAML writes these without quotes, but they are numbers or Booleans in YAML 1.2 or for Go's parsers.
-_NOT_A_STRING: Final = re.compile(r"(?i)[-+]?(?:0[box][0-9a-f_]++|\.?[0-9][0-9_]*+\.?[0-9_]*+(?:e[-+]?[0-9]++)?)|[yn]")
+_NOT_A_STRING: Final = re.compile(r"(?i)[-+]?(?:0[box][0-9a-f]++|\.?[0-9]++\.?[0-9]*+(?:e[-+]?[0-9]++)?)|[yn]")
 # YAML forbids these characters, or its versions disagree on whether they end a line.
 _NOT_IN_YAML: Final = re.compile(r"[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
 
@@ -45,7 +45,7 @@ def yaml_format() -> ExportFormat:
     import yaml
 
     def represent(dumper: yaml.SafeDumper, text: str) -> yaml.Node:
-        style = "'" if _NOT_A_STRING.fullmatch(text) else '"' if _NOT_IN_YAML.search(text) else None
+        style = "'" if _NOT_A_STRING.fullmatch(text.replace("_", "")) else '"' if _NOT_IN_YAML.search(text) else None
         return dumper.represent_scalar("tag:yaml.org,2002:str", text, style)
 
     dumper: Any = type("Dumper", (getattr(yaml, "CSafeDumper", yaml.SafeDumper),), {})  # The one in C needs libyaml.

@@ -25,6 +25,7 @@ _SUFFIXES: Final = {
 }
 _MAX_TEXT_IN_MEMORY: Final = 48 << 20  # This is the most that an upload in the console can take in UTF-8.
 _JSON_OBJECTS: Final = re.compile(r"\s*(?:\[\s*)?(?:[{\]]|\Z)")
+_EXPORT: Final = re.compile(r'\[\s*\{\s*"key|\{"header":|- key: ')
 _YAML_LIST: Final = re.compile(r"(?:\s|#.*|---)*+-\s")
 # These patterns only explain why a file is not text.
 _BINARY_FILES: Final = {
@@ -54,10 +55,14 @@ def read_items(file: BinaryIO, file_format: str | None, encoding: str) -> Iterat
             binary = next((advice for start, advice in _BINARY_FILES.items() if re.match(start, head)), None)
             raise RecordError(binary or f"{error}, or name its encoding with --encoding") from None
         text.seek(0)
+        start = text.read(CHUNK)
+        text.seek(0)
+        if file_format not in ("json", "yaml") and _EXPORT.match(start):  # Its name may be prod.env.backup.
+            file_format = None
         settings: list[dict[str, Any]] = []
         match file_format:
             case None:
-                yield from _read_unnamed(text)
+                yield from _read_unnamed(text, start)
             case "json":
                 yield from read_json(text)
             case "yaml":
@@ -73,9 +78,7 @@ def read_items(file: BinaryIO, file_format: str | None, encoding: str) -> Iterat
         yield from (ParsedItem(content, "the file", has_types=False) for content in settings)
 
 
-def _read_unnamed(text: TextIO) -> Iterator[ParsedItem]:
-    start = text.read(CHUNK)
-    text.seek(0)
+def _read_unnamed(text: TextIO, start: str) -> Iterator[ParsedItem]:
     if _JSON_OBJECTS.match(start):
         return read_json(text)
     if _YAML_LIST.match(start):

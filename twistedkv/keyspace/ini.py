@@ -85,9 +85,10 @@ def _php_value(text: str) -> str:
     if quoted := _QUOTED.fullmatch(text):
         return quoted[2] if quoted[1] is None else re.sub(r'\\([\\"$])', r"\1", quoted[1])
     value, *comment = _SEMICOLON_COMMENT.split(text, maxsplit=1)
-    if value.lstrip().startswith(("'", '"')):
-        raise ValueError(f"a value that begins with a quote must end with it; put all of it in quotes, {_OR_PYTHON}")
-    if _UNCLEAR_COMMENT.search(value) or (comment and (value.count('"') % 2 or value.count("'") % 2)):
+    if '"' in value or value.lstrip().startswith("'"):
+        advice = 'put all of it in one pair of quotes on one line, write \\" and \\\\ inside double quotes'
+        raise ValueError(f"programs disagree on the quotes in this value; {advice}, {_OR_PYTHON}")
+    if _UNCLEAR_COMMENT.search(value) or (comment and value.count("'") % 2):
         raise ValueError(
             f"programs disagree on whether this ; or # begins a comment; put the value in quotes, {_OR_PYTHON}"
         )

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 
 # These look like indentation or are invisible, but YAML and Java's properties read them as text.
 UNICODE_SPACE: Final = re.compile(r"[\xa0\u1680\u2000-\u200b\u202f\u205f\u2060\u3000\ufeff]")
-WRONG_SPACE: Final = "it has a full-width, no-break or other Unicode space; indent and separate with ordinary ones"
+WRONG_SPACE: Final = "it has a full-width, no-break or invisible Unicode space; indent and separate with ordinary ones"
 
 type Warn = Callable[[str], None]
 """A function that is called with a warning wherever the keys may differ from what the file's author has meant."""

@@ -115,7 +115,8 @@ def read_variables(text: str) -> Iterator[tuple[str, str]]:
         found = _VARIABLE.match(text, at)
         if found is None:
             line = text.count("\n", 0, at) + 1
-            raise RecordError(f"line {line}: expected NAME=value; a value in quotes must end with its quote")
+            problem = "expected NAME=value; a value in quotes must end with its quote"
+            raise RecordError(f"line {line}: {WRONG_SPACE if UNICODE_SPACE.match(text, at) else problem}")
         if found["escaped"]:
             value = re.sub(r"\\(.)", lambda escape: _VARIABLE_ESCAPES.get(escape[1], escape[0]), found["escaped"])
         else:

@@ -272,7 +272,7 @@ class OutputTests(LocaleCase):
         self.encoding, file = "gbk", "配置:\n  列表: [a]\n".encode()
         self.put("配置/列表/0", "a")
         self.put("配置/列表/1", "b")
-        said = self.run_command("import", "--dry-run", stdin=io.BytesIO(file)).stderr
+        said = self.run_command("import", "--dry-run", "--format=yaml", stdin=io.BytesIO(file)).stderr
         options = shlex.split(said.partition(" with ")[2].partition(".")[0])
         self.run_command("import", "--yes", *options, stdin=io.BytesIO(file))
         self.assertEqual(self.stored(), {"配置/列表/0".encode(): b"a"})

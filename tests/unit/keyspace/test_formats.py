@@ -39,6 +39,11 @@ class FormatTests(FileCase):
             self.assertIn("--format", self.refusal(text, "saved.txt"))
         self.assertEqual(values("# note\n---\n- key: a\n  value: b"), {"a": "b"})
 
+    def test_export_under_another_name(self):
+        for text in ('[\n{"key": "a", "value": "b"}\n]\n', "- key: a\n  value: b\n"):
+            for name in ("prod.env.backup", "a.cfg", "a.properties"):
+                self.assertEqual(values(text, name), {"a": "b"})
+
     def test_binary_files(self):
         self.assertIn("compressed", self.refusal(gzip.compress(b"{}"), "a.json"))
         for content in (b"SQLite format 3\0", bytes(16) + b"\xed\xda\x0c\xed"):

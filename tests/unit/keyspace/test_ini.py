@@ -35,7 +35,7 @@ class IniTests(FileCase):
             (" = x#y", "x#y", "x", LITERAL),
             (" = hunter2;y", REFUSED, "hunter2;y", LITERAL),
             (' = sh -c "x ; hunter2"', REFUSED, REFUSED, LITERAL),
-            (' = say "x"', 'say "x"', 'say "x"', LITERAL),
+            (' = say "x"', REFUSED, 'say "x"', LITERAL),
             (" = O'Brien", "O'Brien", "O'Brien", LITERAL),
             (' = "hunter2', REFUSED, '"hunter2', LITERAL),
             (' = "hunter2" x', REFUSED, '"hunter2" x', LITERAL),

@@ -36,7 +36,7 @@ class RecordTests(FileCase):
             "-.5e3",
             "+0X1F",
             "0b1",
-            "1_0e1",
+            "1e1_0",
             "y",
             "N",
             "a\u2028b",

@@ -7,7 +7,6 @@ import re
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping, MappingView
 from contextlib import suppress
-from decimal import Decimal
 from functools import wraps
 from typing import Any, Final
 
@@ -18,11 +17,11 @@ from jinja2.filters import make_attrgetter
 
 from twistedkv.agent.errors import CommandError
 from twistedkv.agent.http.catalog import described
-from twistedkv.agent.templates.values import Binary, Number, Value, number_of
+from twistedkv.agent.templates.values import Binary, Boolean, Number, Value
 from twistedkv.client.discovery.instances import Instance
 
 # Jinja2's filters that call str on their arguments.
-_ON_TEXT: Final = "capitalize center e escape forceescape format lower replace safe string striptags title trim upper"
+_ON_TEXT: Final = "capitalize center e escape forceescape lower replace safe string striptags title trim upper"
 
 
 def encoded(text: str) -> bytes:
@@ -41,7 +40,9 @@ def written(value: object) -> object:
         raise TypeError("null or a sequence cannot be written as it is; add a filter such as json or join")
     if callable(value):
         raise TypeError('a function cannot be written; call it, or write ["items"] instead of .items for such a name')
-    return _as_json(value) if isinstance(value, bool | list | tuple | Mapping | Instance) else value
+    if isinstance(value, bool):
+        return Boolean(value)
+    return _as_json(value) if isinstance(value, list | tuple | Mapping | Instance) else value
 
 
 def modulo(left: Any, right: Any) -> object:
@@ -54,11 +55,12 @@ def modulo(left: Any, right: Any) -> object:
 
 
 def _writing(name: str) -> Callable[..., object]:
-    """One of Jinja2's filters, which gets its arguments as :func:`written` returns them."""
+    """One of Jinja2's filters, which gets its text as :func:`written` returns it."""
+    count = 4 if name == "replace" else 1  # That filter takes a context and three texts.
 
     @wraps(BUILT_IN[name])  # This also copies the mark of a filter that takes a context.
     def call(*arguments: object, **named: object) -> object:
-        return BUILT_IN[name](*map(written, arguments), **{key: written(each) for key, each in named.items()})
+        return BUILT_IN[name](*map(written, arguments[:count]), *arguments[count:], **named)
 
     return call
 
@@ -91,8 +93,10 @@ def given(default: object, problem: str) -> object:
 
 def _as_int(value: Any, default: object = ..., base: int = 10) -> object:
     with suppress(TypeError, ValueError, OverflowError):
-        is_stored = isinstance(value, str | Number | Decimal)  # Only a computed number may lose its fraction.
-        return int(re.sub(r"\.0*\s*\Z", "", str(value)), base) if is_stored else int(value)
+        if isinstance(value, str):
+            return int(re.sub(r"\.0*\s*\Z", "", value), base)
+        if not isinstance(value, Number) or value.is_integer():  # Only a computed number may lose its fraction.
+            return int(value)
     return given(default, "the value for the filter int is not an integer")
 
 
@@ -110,8 +114,7 @@ def _plain(value: object) -> Any:
     if isinstance(value, Iterable) and not isinstance(value, Undefined):
         return list(value)
     str(value)  # An undefined variable raises its own error here.
-    what = "a number that no float can hold" if isinstance(value, Decimal) else type(value).__name__
-    raise TypeError(f"{what} cannot be written as JSON")
+    raise TypeError(f"{type(value).__name__} cannot be written as JSON")
 
 
 def _as_json(value: object) -> str:
@@ -152,7 +155,7 @@ def _from_base64(value: object) -> str:
 
 def _from_json(value: object) -> object:
     try:
-        return json.loads(_text(value, "from_json"), parse_float=number_of, parse_constant=number_of)
+        return json.loads(_text(value, "from_json"), parse_float=Number, parse_constant=Number)
     except json.JSONDecodeError as error:
         # The error contains only the position, and not the value.
         raise CommandError(f"the value for from_json is not JSON: {error}") from None
@@ -162,7 +165,7 @@ def _text(value: object, name: str) -> str:
     text = str(written(value))  # An undefined variable or a binary value raises its own error here.
     if isinstance(value, bytes):  # A template gets bytes from the method encode.
         return value.decode(errors="surrogateescape")
-    if not isinstance(value, str | int | float | Decimal):
+    if not isinstance(value, str | int | float):
         raise TypeError(f"the filter {name} needs text, not {type(value).__name__}")
     return text
 
@@ -172,6 +175,7 @@ FILTERS: Final[dict[str, Callable[..., object]]] = {
     "int": _as_int,
     "float": _as_float,
     "join": _join,
+    "format": lambda text, /, *values, **named: modulo(FILTERS["string"](text), named or values),
     "urlencode": _as_query,
     "xmlattr": _as_attributes,
     "items": lambda mapping: mapping.items(),  # Jinja2's gives nothing for an undefined variable.

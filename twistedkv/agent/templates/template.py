@@ -121,8 +121,8 @@ class _Environment(SandboxedEnvironment):
         return super().compile(tree, name, filename)
 
     def wrap_str_format(self, value: Any) -> Callable[..., str] | None:
-        if super().wrap_str_format(value) is None:
-            return None
+        if (wrapped := super().wrap_str_format(value)) is None or hasattr(value.__self__, "__html__"):
+            return wrapped  # Text that is marked as safe escapes its arguments.
         fill = partial(_Formatter(self).vformat, value.__self__)
         return partial(fill, ()) if value.__name__ == "format_map" else lambda *values, **named: fill(values, named)
 

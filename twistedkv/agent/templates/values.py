@@ -14,7 +14,7 @@ from twistedkv.agent.errors import CommandError
 from twistedkv.agent.reads import text_of
 
 _DIGITS: Final = re.compile("0*([0-9]+)")
-_NUMBER: Final = re.compile(r"\s*[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?\s*")
+_NUMBER: Final = re.compile(r"\s*[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d{1,9})?\s*")
 
 
 class Binary:
@@ -31,63 +31,56 @@ class Binary:
 
 
 class Text(str):
-    """A key's name. It is sorted in :func:`numeric_order`, and refuses to be used as a number or a list."""
+    """A key's name. It is sorted in :func:`numeric_order`."""
 
-    def _refuse(self, *_: object) -> NoReturn:
-        raise CommandError("a value is text; convert it with int, float or from_json, or join texts with ~")
+    @staticmethod
+    def _order(text: str) -> object:
+        return numeric_order(text)
 
     def _compare(self, test: Callable[[Any, Any], bool], other: object) -> bool:
-        if not isinstance(other, str):
-            self._refuse()
-        result = test(numeric_order(self), numeric_order(other))
-        # 1.10 is less than 1.9 as a number, and greater as a version. Names are always in the order of versions.
-        if isinstance(self, Value) and _are_numbers(self, other) and result != test(Decimal(self), Decimal(other)):
-            self._refuse()
-        return result
+        return test(self._order(self), self._order(other)) if isinstance(other, str) else self._refuse()
 
-    def __eq__(self, other: object) -> bool:
-        if isinstance(other, int | float) and (
-            float(self) == other if _are_numbers(self) else self.strip().lower() == str(other).lower()
-        ):
-            self._refuse()
-        return super().__eq__(other)
-
-    def __add__(self, other: str) -> str:
-        return self._refuse() if _are_numbers(self, other) else str(self) + other
-
-    def __iter__(self) -> Iterator[str]:
-        return map(self._refuse, str(self))  # The test `iterable` must not fail, and takes no item.
+    def _refuse(self, *_: object) -> NoReturn:
+        raise CommandError("text is used as a number or a list; add int, float, from_json, .split() or [0]")
 
     def lower(self) -> str:
         return type(self)(super().lower())  # Jinja2's filters sort by this.
 
-    __hash__ = str.__hash__
-    __ne__ = object.__ne__
-    __mul__ = __rmul__ = _refuse
     __lt__, __le__ = partialmethod(_compare, operator.lt), partialmethod(_compare, operator.le)
     __gt__, __ge__ = partialmethod(_compare, operator.gt), partialmethod(_compare, operator.ge)
+    __mul__ = __rmul__ = __round__ = _refuse
 
 
 class Value(Text):
-    """The value of a key or of an environment variable."""
+    """The value of a key or of an environment variable. Numbers are sorted by their size, and before other text."""
 
     _stored = b""  # This may begin with a byte order mark, which only the filter base64 keeps.
 
+    @staticmethod
+    def _order(text: str) -> object:
+        return (0, Decimal(text)) if _NUMBER.fullmatch(text) else (1, str(text))
+
+    def __iter__(self) -> Iterator[str]:
+        return map(self._refuse, str(self))  # The test `iterable` must not fail, and takes no item.
+
+    __reversed__ = __iter__
+
 
 class Number(float):
-    """A number from JSON, which is written as it is stored."""
+    """A number from JSON that is not an integer. It is written as it is stored."""
 
-    _text: str
+    def __init__(self, text: str) -> None:
+        self._text = text
 
     def __repr__(self) -> str:
         return self._text
 
 
-def number_of(text: str) -> Number | Decimal:
-    """What a template gets for a JSON number that is not an integer. It is a Decimal if a float would lose digits."""
-    number = Number(text)
-    number._text = text
-    return number if Decimal(repr(float(text))) == Decimal(text) else Decimal(text)
+class Boolean(int):
+    """A boolean on its way to the output. It is written as in JSON, or as a number by ``%d``."""
+
+    def __repr__(self) -> str:
+        return "true" if self else "false"
 
 
 def value_of(key: bytes, stored: bytes) -> Value | Binary:
@@ -98,10 +91,6 @@ def value_of(key: bytes, stored: bytes) -> Value | Binary:
         return Binary(stored, str(error))
     text._stored = stored
     return text
-
-
-def _are_numbers(*texts: object) -> bool:
-    return all(isinstance(text, str) and _NUMBER.fullmatch(text) for text in texts)
 
 
 def numeric_order(text: str) -> str:

@@ -199,8 +199,8 @@ class StoredValueTests(_Case):
         self.keys |= {b"s/a": b"10", b"s/b": b"9"}
         self.assertEqual(self.evaluate("keys('s/').values() | max", ""), "10")
         self.assertEqual(self.evaluate("[k > key('s/b'), '9' >= k, k <= 'a']", "10"), "[true, false, true]")
-        self.assert_refused("k > '1.9'", "1.10")
-        self.assert_refused("k > '-1'", "-20")
+        for less, greater in ("0.25", "0.5"), ("-20", "-1"), ("0.25s", "0.5s"), ("10:00.25Z", "10:00.5Z"):
+            self.assertEqual(self.evaluate(f"[k, '{less}'] | max", greater), greater)
 
     def test_int_and_float(self) -> None:
         for expression, stored, expected in (
@@ -248,14 +248,14 @@ class StoredValueTests(_Case):
 
     def test_json_numbers_keep_their_value(self) -> None:
         self.assertEqual(self.evaluate("(k | from_json) * 2 ~ ' ' ~ 7 % 4", "1.50"), "3.0 3")
-        for stored in ("0.12345678901234567890", "1e400", "1e-400"):
-            for encoding in ("json", "yaml", "tojson"):
-                self.assert_refused(f"k | from_json | {encoding}", stored)
+        self.assertEqual(self.evaluate("(k | from_json) == 0.1", "0.10000000000000001"), "true")
+        self.assertEqual(self.evaluate("k | from_json | int", "1e3"), "1000")
+        self.assert_refused("k | from_json | json", "1e400")
 
     def test_text_as_another_type(self) -> None:
         for expression, stored in (
-            *((each, "500") for each in ("k * 2", "2 * k", "k + k", "k == 500", "k != 500.0", "k in [500]", "k > 1")),
-            ("k == true", "true"),
+            *((each, "500") for each in ("k * 2", "2 * k", "k | round", "k > 1")),
+            ("k | last", '["a", "b"]'),
             ("k | join(',')", '["a", "b"]'),
             ("k == typo", "abc"),
             ("typo | items | list", "abc"),
@@ -268,6 +268,13 @@ class StoredValueTests(_Case):
         for expression, stored, expected in (
             ("k or 'b'", "", "b"),
             ("k or 'b'", "0", "0"),
+            ("k + '.0'", "1", "1.0"),
+            ("k in [true, 'true']", "true", "true"),
+            ("'k' in keys('') | map('first')", "", "true"),
+            ("'%d' % (k | from_json) ~ '{:d}'.format(true) ~ '%d' | format(false)", "true", "110"),
+            ("'%(a)s' | format(**(k | from_json))", '{"a": 1, "b": null}', "1"),
+            ("k | trim(none) | replace('a', 'b', none)", " a ", "b"),
+            ("('<b>{}' | safe).format(k)", "<", "<b>&lt;"),
             ("k == 'false' and k != ''", "false", "true"),
             ("k | default('b', true)", "0", "0"),
             ("k | default('b', true)", "", "b"),
