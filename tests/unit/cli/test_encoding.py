@@ -274,7 +274,7 @@ class OutputTests(LocaleCase):
         self.put("配置/列表/1", "b")
         said = self.run_command("import", "--dry-run", "--format=yaml", stdin=io.BytesIO(file)).stderr
         options = shlex.split(said.partition(" with ")[2].partition(".")[0])
-        self.run_command("import", "--yes", *options, stdin=io.BytesIO(file))
+        self.run_command("import", "--yes", "--format=yaml", *options, stdin=io.BytesIO(file))
         self.assertEqual(self.stored(), {"配置/列表/0".encode(): b"a"})
 
     def test_undo_names_the_key_in_the_encoding_of_the_terminal(self) -> None:
