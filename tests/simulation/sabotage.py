@@ -38,7 +38,7 @@ from twistedkv.server.backup import retention
 from twistedkv.server.backup.trust import TrustBackup
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.proposals import ProposalQueue
-from twistedkv.server.core.readmemory import MemoryAccount
+from twistedkv.server.core.readmemory import HeldSizes
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.lease.primary import PrimaryLessor
@@ -382,7 +382,7 @@ LACKING: dict[str, partial[MonkeyPatcher]] = {
         "quorum-of-early-commits": [(Leader, "_may_commit_early", _with_any_voter(Leader._may_commit_early))],
         "extension-for-early-commits": [(Leader, "_may_commit_early", _to_any_member(Leader._may_commit_early))],
         "extension-for-early-reads": [(Leader, "_complete", _to_any_member(Leader._complete))],
-        "limit-of-reads": [(MemoryAccount, "has_room", lambda *_: True)],
+        "limit-of-reads": [(HeldSizes, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],
         "limit-of-v2-events": [(V2History, "_trim", _nothing)],
         "backup-of-trust": [(TrustBackup, "check", _nothing)],

@@ -85,8 +85,8 @@ class MemoryLimit:
         return self if self.above is None else self.above
 
     @property
-    def max_key_bytes(self) -> int:
-        """The memory for keys, beyond which a busy member may not fit even without a value cache."""
+    def room_bytes(self) -> int:
+        """The memory for all that clients can make grow; see :mod:`twistedkv.config.memoryaccount`."""
         reserve_bytes = 0 if self.hard.cgroup is None else RESERVE_BYTES
         return max(self.hard.size_bytes - BASE_BYTES - reserve_bytes, self.hard.size_bytes // 4)
 

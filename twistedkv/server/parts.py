@@ -6,6 +6,7 @@ from random import Random
 
 from twisted.internet.interfaces import IReactorTime
 
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.config.options import Config
 from twistedkv.pb.encode import HeaderEncoder
 from twistedkv.protocols.peer.interfaces import PeerTransport
@@ -50,6 +51,7 @@ class HostEnvironment:
     wall_s: Callable[[], float]  # The time of day in seconds since 1970.
     slicer: Slicer  # This runs large work in slices.
     random: Random  # This is for IDs, and never for keys or tokens.
+    memory: MemoryAccount
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,6 +21,7 @@ from twistedkv.app.member.raft import PeerPortService, RaftService
 from twistedkv.app.platform import Platform
 from twistedkv.app.service import MemberService
 from twistedkv.config.load import load_config
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.config.options import Config
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddLearnerNode
@@ -167,6 +168,7 @@ class Machine(Platform):
             wall_s=self.wall_s,
             slicer=self.new_slicer(),
             random=self.random,
+            memory=MemoryAccount(config.memory),
         )
         tokens = open_tokens(config.auth_token, config.auth_token_ttl_s, self.monotonic_s, self.wall_s)
         member = self.build_member(host, storage.contents, tokens)

@@ -21,6 +21,7 @@ from zope.interface import implementer
 
 from tests.support.members.workers import InlineWorker
 from twistedkv.config.load import load_config
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import PutRequest, PutResponse
@@ -255,6 +256,7 @@ class Station:
                 self.clock, timer=self.clock.seconds, contention=ContentionDetector(self.clock.seconds), **self.slicing
             ),
             Random(f"{self.directory} {self.clock.seconds()}"),  # differs between members and between starts
+            MemoryAccount(config.memory),
         )
         self.member = build_member(
             host,

@@ -60,7 +60,7 @@ class LimitsPageTests(SynchronousTestCase):
         """The tables for three memory limits have the sizes that a member calculates."""
         limits = [FakeCgroup(mib << 20).limit for mib in (256, 512, 2048)]
         rows = {
-            "The room is full at": lambda limit: round(limit.max_key_bytes / (KEY_BYTES + 50) / 1e6, 1),
+            "The room is full at": lambda limit: round(limit.room_bytes / (KEY_BYTES + 50) / 1e6, 1),
             "Value cache": lambda limit: limit.cache_bytes(0) >> 20,
             "Pending writes": lambda limit: limit.max_write_bytes >> 20,
             "Open requests": lambda limit: limit.scaled(MAX_REQUEST_MEMORY_BYTES) >> 20,

@@ -103,7 +103,7 @@ class LimitTests(FilesCase):
 
     def test_soft_limits_only_size_the_cache(self):
         def refusing(limit):
-            shares = limit.max_key_bytes, limit.max_log_bytes, limit.max_read_bytes, limit.scaled(MIB)
+            shares = limit.room_bytes, limit.max_log_bytes, limit.max_read_bytes, limit.scaled(MIB)
             return shares, limit.free_bytes(), limit.has_room(800 * MIB), limit.admits_writes(200 * MIB)
 
         for group, hard_file, soft_file, line in (

@@ -21,7 +21,7 @@ from twistedkv.pb.methods import RANGE_STREAM
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.scheduling.slices import SliceSize, Steps
-from twistedkv.server.core.readmemory import MemoryAccount
+from twistedkv.server.core.readmemory import HeldSizes
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.replies import ResponseHeaders, answer_when, until_writable
 from twistedkv.state.apply import Applier
@@ -70,7 +70,7 @@ class RangeStreamService:
     reactor: IReactorTime
     reader: ReadRunner
     reads: ReadIndexQueue
-    view_sizes: MemoryAccount[Call]
+    view_sizes: HeldSizes[Call]
     part_bytes: int
 
     def __post_init__(self) -> None:

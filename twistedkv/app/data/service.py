@@ -343,7 +343,7 @@ def _log_cache_size(config: Config, index: KeyIndex) -> None:
 
 
 def _warn_if_unsafe(config: Config) -> None:
-    if config.value_cache_bytes > config.memory.max_key_bytes:
+    if config.value_cache_bytes > config.memory.room_bytes:
         _log.warn("--value-cache-bytes does not fit in {limit}; lower it, or remove it", limit=str(config.memory))
     if config.unsafe_no_fsync and config.log_in_storage:
         _log.warn("--unsafe-no-fsync has no effect, because the log is in the database")

@@ -36,6 +36,7 @@ from twistedkv.app.pki.renewal import CertificatesService
 from twistedkv.app.platform import Platform
 from twistedkv.app.repair.state import RepairTracker
 from twistedkv.app.tree import OrderedMultiService
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.config.options import EXTENSIVE, Config
 from twistedkv.protocols.peer.peers import Peers
 from twistedkv.protocols.peer.receiver import PeerReceiver
@@ -138,8 +139,15 @@ class _Assembly:
         self._client_tls = ServerContext(tls_for_clients(config), self._reactor)
         self._certificates: CertificatesService = tree.getServiceNamed("certificates")
         self._seen = SeenClients(is_enabled=not why_not_managed(config))
+        self._memory = MemoryAccount(config.memory)
         self._ports = ClientPorts(
-            config, self._reactor, self._write_batch, self._client_tls, platform.wall_s, on_client=self._seen.saw
+            config,
+            self._reactor,
+            self._write_batch,
+            self._client_tls,
+            platform.wall_s,
+            memory=self._memory,
+            on_client=self._seen.saw,
         )
         self._metrics.include(self._ports)
 
@@ -197,6 +205,7 @@ class _Assembly:
             wall_s=platform.wall_s,
             slicer=platform.new_slicer(),
             random=platform.random,
+            memory=self._memory,
         )
         self._member = platform.build_member(host, contents, self._tokens)
         self._reconfiguration = Reconfiguration(self._member, platform.wall_s)

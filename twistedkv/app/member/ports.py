@@ -19,6 +19,7 @@ from twistedkv.api.standby import refused_methods
 from twistedkv.api.v2.site import V2Site
 from twistedkv.api.workloads import WorkloadSite
 from twistedkv.config.addresses import is_local, to_open
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.config.options import Config
 from twistedkv.config.urls import MemberURL
 from twistedkv.errors import Code, KVError
@@ -77,9 +78,11 @@ class ClientPorts(Collector):
         tls: ServerContext,
         wall_s: Callable[[], float],
         *,
+        memory: MemoryAccount,
         on_client: Callable[[bytes], None],
     ) -> None:
         self._config = config
+        self._memory = memory
         self._reactor = reactor
         self._write_batch = write_batch
         self._tls = tls
@@ -270,7 +273,7 @@ class ClientPorts(Collector):
             self._ports[purpose].replace_protocols(http2, http1)
             return
         port = self._ports[purpose] = HTTPPort(
-            self._reactor, http2, http1, self._write_batch, memory=self._config.memory, limits=self._limit_log
+            self._reactor, http2, http1, self._write_batch, memory=self._memory.limit, limits=self._limit_log
         )
         # For each address, whether its URLs use TLS. An address may be used both with and without TLS.
         schemes: dict[tuple[str, int, bool], set[bool]] = {}

@@ -93,7 +93,7 @@ class ReadCall(Protocol):
         """Discard what the client has not read."""
 
 
-class MemoryAccount[K: Hashable]:
+class HeldSizes[K: Hashable]:
     """Tracks the bytes that each item holds, in the order in which the items were added."""
 
     def __init__(self) -> None:
@@ -178,7 +178,7 @@ class _Connection:
     running: int = 0
     unread: dict[ReadCall, ReadReservation] = field(default_factory=dict)
     # The memory held by running and unread reads.
-    held: MemoryAccount[ReadReservation] = field(default_factory=MemoryAccount)
+    held: HeldSizes[ReadReservation] = field(default_factory=HeldSizes)
     polls: int = 0  # The number of polls since the client's read rate was last checked.
     read_bytes: int = 0  # The bytes that the client has read since that check.
     is_too_slow: bool = False
@@ -203,7 +203,7 @@ class ReadPool:
         self.waiting_bytes = 0
         self._clock = clock
         self._limit = limit
-        self._held = MemoryAccount[ReadReservation]()
+        self._held = HeldSizes[ReadReservation]()
         self._connections: dict[int, _Connection] = {}
         # The connections with waiting reads, by client, in the order of their turns.
         self._queue: dict[Client, dict[_Connection, None]] = {}
@@ -456,7 +456,7 @@ class ReadMemory:
         self.tiny = ReadPool(clock, lambda: memory.scaled(TINY_READS_BYTES))
         self.small = ReadPool(clock, lambda: memory.scaled(SMALL_READS_BYTES))
         self.large = ReadPool(clock, lambda: memory.scaled(LARGE_READS_BYTES))
-        self.views = MemoryAccount[Call]()
+        self.views = HeldSizes[Call]()
 
     def reserve(self, call: ReadCall, size_bytes: int) -> ReadReservation:
         """See :meth:`ReadPool.reserve`."""

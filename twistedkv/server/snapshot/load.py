@@ -107,7 +107,7 @@ class _KeyRoom:
 
     def cache_beside(self, key_bytes: int) -> int:
         memory = self.config.memory
-        if key_bytes > memory.max_key_bytes:
+        if key_bytes > memory.room_bytes:
             if memory.free_bytes() < LOADING_BYTES:
                 raise MustStopError(
                     f"the keys do not fit in memory: even without their values, they fill {memory}; raise the limit"

@@ -27,7 +27,7 @@ class KeyMemoryCheck(PeriodicTask):
         super().__init__(clock, CHECK_S)
         self._config = config
         self._store = store
-        self._warning_bytes = config.memory.max_key_bytes * _WARNING_SHARE
+        self._warning_bytes = config.memory.room_bytes * _WARNING_SHARE
 
     def check(self) -> None:
         """Set the limit of the cache. The following writes evict what exceeds it."""
@@ -42,5 +42,5 @@ class KeyMemoryCheck(PeriodicTask):
                 keys=len(index),
                 size=mib_text(key_bytes),
                 limit=str(self._config.memory),
-                room=mib_text(self._config.memory.max_key_bytes),
+                room=mib_text(self._config.memory.room_bytes),
             )

@@ -58,7 +58,7 @@ class MemoryLimitTests(RepairCase):
     def test_keys_exceed_their_share_while_memory_is_free(self) -> None:
         (machine,) = self.cluster(1, {}, in_memory=False)
         self.stop(machine)
-        self.patch(MemoryLimit, "max_key_bytes", 0)
+        self.patch(MemoryLimit, "room_bytes", 0)
         self.start(machine)
         self.assert_whole()
 

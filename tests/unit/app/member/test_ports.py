@@ -23,6 +23,7 @@ from twistedkv.app.pki.cluster.records import id_of
 from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles, read_certificate
 from twistedkv.app.pki.files.options import tls_for_clients, tls_for_peers
 from twistedkv.config.load import load_config
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.errors import NotServingError
 from twistedkv.pb import methods
 from twistedkv.protocols.rpc import Call, MethodTable, ServerMethod
@@ -59,6 +60,7 @@ class CertificateTests(SynchronousTestCase):
             WriteBatch(self.reactor, slicer_on(self.reactor)),
             ServerContext(tls, self.reactor),
             float,
+            memory=MemoryAccount(),
             on_client=self.seen.append,
         )
         table = MethodTable(ServerMethod(each, handle) for each in METHODS)

@@ -12,6 +12,7 @@ from twistedkv.app.member.probes import START_S, ProbesService
 from twistedkv.app.pki.files.options import tls_for_clients
 from twistedkv.app.repair.state import RepairTracker
 from twistedkv.config.load import load_config
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ServerContext
 
@@ -21,7 +22,9 @@ class ProbesTests(SynchronousTestCase):
         self.reactor = reactor = MemoryReactorClock()
         config = load_config({"listen-metrics-urls": "http://127.0.0.1:2381"}, {})
         tls = ServerContext(tls_for_clients(config), reactor)
-        self.ports = ClientPorts(config, reactor, WriteBatch(reactor), tls, float, on_client=lambda _: None)
+        self.ports = ClientPorts(
+            config, reactor, WriteBatch(reactor), tls, float, memory=MemoryAccount(), on_client=lambda _: None
+        )
         self.repair = RepairTracker(reactor.seconds)
         self.probes = ProbesService(self.repair, self.ports, Counts(), reactor)
         self.probes.startService()
