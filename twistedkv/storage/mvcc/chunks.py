@@ -20,6 +20,7 @@ WIDTH: Final = 5
 NUMBERS: Final = Struct(f"{WIDTH}q")
 
 KEY_BYTES: Final = 100  # The memory that a key takes in a chunk, not counting its text and its pair.
+INDEXED_KEY_BYTES: Final = 115  # The same in the index, whose chunks have room to grow.
 PAIR_BYTES: Final = 70  # The memory that a pair, or its part of a response, takes in addition to the key and the value.
 
 try:
@@ -45,14 +46,15 @@ class IndexChunk:
     Only the index changes a chunk. Once a reader may have the chunk, the index only evicts and restores its pairs.
     """
 
-    __slots__ = ("epoch", "keys", "numbers", "pairs", "resident_bytes")
+    __slots__ = ("epoch", "key_bytes", "keys", "numbers", "pairs", "resident_bytes")
 
     def __init__(self, keys: list[bytes], pairs: list[bytes | None], numbers: array[int]) -> None:
         self.keys = keys
         self.pairs = pairs
         self.numbers = numbers
         self.epoch = -1  # The index may change the chunk while this equals the index's own epoch.
-        self.resident_bytes = 0  # The size of the pairs. It is kept up to date only while the chunk is in the index.
+        # The sizes of the keys and of the pairs. They are kept up to date only while the chunk is in the index.
+        self.key_bytes = self.resident_bytes = 0
 
     @classmethod
     def of_columns(cls, keys: list[bytes], columns: Sequence[Sequence[int]]) -> IndexChunk:

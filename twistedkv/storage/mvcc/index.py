@@ -20,7 +20,7 @@ from mypy_extensions import mypyc_attr
 from twistedkv.scheduling.slices import Steps
 from twistedkv.storage.backend import FROM_KEY
 from twistedkv.storage.mvcc.chunks import (
-    KEY_BYTES,
+    INDEXED_KEY_BYTES,
     LEASE,
     NUMBERS,
     REVISION,
@@ -37,6 +37,7 @@ _EVICTED_PAIRS: Final = 2_000  # One call evicts at most this many pairs, which 
 _SEARCHED_CHUNKS: Final = 1_000  # One call searches at most this many chunks for pairs to evict.
 # The size of a range is estimated from at most this many chunks, which takes about 0.1 ms.
 _MEASURED_CHUNKS: Final = 16
+_SHRINK_KEYS: Final = 16  # A chunk frees unused memory each time that it has lost this many keys.
 _TESTS_PER_FIND: Final = 8  # Testing whether this many keys are in a set takes as long as finding one key in the index.
 
 Position = tuple[int, int]
@@ -72,6 +73,7 @@ class KeyIndex:
         # The bytes of the keys and values in each chunk, whether the values are in memory or not.
         self._bytes: list[int] = []
         self._length = 0
+        self._key_bytes = 0
         self._epoch = 0  # Chunks of other epochs are shared with readers.
         self._next_eviction = 0  # The number of the chunk at which the next eviction starts.
         self._replace(0, 0, [])
@@ -89,8 +91,8 @@ class KeyIndex:
 
     @property
     def key_memory_bytes(self) -> int:
-        """The memory of the keys without their values, estimated from a sample."""
-        return self._length * KEY_BYTES + self.estimate_size(b"\0", FROM_KEY).key_bytes
+        """The memory of the keys without their values."""
+        return self._length * INDEXED_KEY_BYTES + self._key_bytes
 
     # --- reading -----------------------------------------------------------------------------------
 
@@ -253,6 +255,8 @@ class KeyIndex:
             self._sums[number] += numbers[REVISION]
             self._bytes[number] += len(new_key) + numbers[VALUE_BYTES]
             self._length += 1
+            chunk.key_bytes += len(new_key)
+            self._key_bytes += len(new_key)
         chunk.resident_bytes += added
         self.resident_bytes += added
         if len(pairs) > self.chunk_keys:
@@ -273,17 +277,24 @@ class KeyIndex:
             return removed
         if number == other and self._sizes[number] - (end - start) > self.chunk_keys // 8:
             chunk = self._writable(number)
-            freed = _resident_bytes(removed[0])
+            freed, key_bytes = _resident_bytes(removed[0]), sum(map(len, removed[0].keys))
             del chunk.keys[start:end], chunk.pairs[start:end], chunk.numbers[start * WIDTH : end * WIDTH]
             chunk.resident_bytes -= freed
             self.resident_bytes -= freed
             self._sizes[number] -= end - start
             self._sums[number] -= sum(removed[0].column(REVISION))
-            self._bytes[number] -= removed[0].size_bytes(0, end - start)
+            self._bytes[number] -= key_bytes + sum(removed[0].column(VALUE_BYTES))
             self._length -= end - start
+            chunk.key_bytes -= key_bytes
+            self._key_bytes -= key_bytes
+            if self._sizes[number] % _SHRINK_KEYS < end - start:  # An array keeps its memory after small deletions.
+                chunk.numbers = chunk.numbers[:]
         else:
-            rest = self.chunks[number].part(0, start), self.chunks[other].part(end, self._sizes[other])
-            self._replace(number, other + 1, rest)
+            head, tail = self.chunks[number].part(0, start), self.chunks[other].part(end, self._sizes[other])
+            if number and self._sizes[number - 1] + len(head) + len(tail) <= self.chunk_keys // 2:
+                number -= 1  # Otherwise, deletions in ascending order would leave tiny chunks.
+                head = self.chunks[number] + head
+            self._replace(number, other + 1, (head, tail))
         return removed
 
     def without(self, keys: Set[bytes], per_slice: int) -> Steps[tuple[KeyIndex, list[IndexChunk]]]:
@@ -335,7 +346,7 @@ class KeyIndex:
         chunk = self.chunks[number]
         if chunk.epoch != self._epoch:
             shared, chunk = chunk, chunk.part(0, len(chunk))
-            chunk.epoch, chunk.resident_bytes = self._epoch, shared.resident_bytes
+            chunk.epoch, chunk.key_bytes, chunk.resident_bytes = self._epoch, shared.key_bytes, shared.resident_bytes
             chunk.hide_from_collector()
             self.chunks[number] = chunk
         return chunk
@@ -352,8 +363,11 @@ class KeyIndex:
             chunks = [IndexChunk([], [], array("q"))]
         for chunk in chunks:
             chunk.epoch, chunk.resident_bytes = self._epoch, _resident_bytes(chunk)
+            chunk.key_bytes = sum(map(len, chunk.keys))
             chunk.hide_from_collector()
             self.resident_bytes += chunk.resident_bytes
+            self._key_bytes += chunk.key_bytes
+        self._key_bytes -= sum(chunk.key_bytes for chunk in self.chunks[first:end])
         self.resident_bytes -= sum(chunk.resident_bytes for chunk in self.chunks[first:end])
         sizes = list(map(len, chunks))
         self._length += sum(sizes) - sum(self._sizes[first:end])
@@ -361,7 +375,7 @@ class KeyIndex:
         self._firsts[first:end] = [chunk.keys[0] if chunk else b"" for chunk in chunks]
         self._sizes[first:end] = sizes
         self._sums[first:end] = [sum(chunk.column(REVISION)) for chunk in chunks]
-        self._bytes[first:end] = [chunk.size_bytes(0, len(chunk)) for chunk in chunks]
+        self._bytes[first:end] = [chunk.key_bytes + sum(chunk.column(VALUE_BYTES)) for chunk in chunks]
 
     # --- the cache of values -----------------------------------------------------------------------
 

@@ -18,7 +18,7 @@ from twistedkv.storage.backend import (
     last_of,
     pack,
 )
-from twistedkv.storage.mvcc.chunks import KEY_BYTES, REVISION, IndexChunk
+from twistedkv.storage.mvcc.chunks import INDEXED_KEY_BYTES, REVISION, IndexChunk
 from twistedkv.storage.mvcc.consistency import MixedStateError
 from twistedkv.storage.mvcc.encoding import encode_rows
 from twistedkv.storage.mvcc.fetching import chunks_of, read_pairs
@@ -88,7 +88,7 @@ def _load_keys_at(backend: PagedBackend, last: int, index: KeyIndex, cache_besid
         columns = exact_columns_at(backend, key, FROM_KEY, last, size * PAGE_CHUNKS)
         chunks += chunks_of(columns, size)
         if cache_beside is not None:
-            key_bytes += KEY_BYTES * len(columns.keys) + sum(map(len, columns.keys))
+            key_bytes += INDEXED_KEY_BYTES * len(columns.keys) + sum(map(len, columns.keys))
             index.limit_bytes = cache_beside(key_bytes)
         if len(columns.keys) < size * PAGE_CHUNKS:
             break

@@ -2,6 +2,7 @@
 
 import gc
 from random import Random
+from sys import getsizeof
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -11,7 +12,7 @@ from tests.support.examples import examples
 from tests.support.storage.steps import entries_of
 from twistedkv.scheduling.slices import SliceSize, at_once
 from twistedkv.storage.backend import FROM_KEY
-from twistedkv.storage.mvcc.chunks import LEASE, REVISION, EvictedValue, pieces
+from twistedkv.storage.mvcc.chunks import INDEXED_KEY_BYTES, LEASE, REVISION, EvictedValue, pieces
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 
@@ -88,6 +89,7 @@ class KeyIndexAgainstModelTests(SynchronousTestCase):
             self.assertEqual(index.digest(start, end), (len(revisions), sum(revisions)))
             sizes = [len(key) + len(model[key][1]) for key, _ in expected(start, end)]
             self.assertEqual(index.size(start, end), (len(sizes), sum(sizes)))
+            self.assertEqual(index.key_memory_bytes, sum(INDEXED_KEY_BYTES + len(key) for key in model))
             found = entries_of(index)
             self.assertEqual(list(found), sorted(model))
             for key, (revision, pair) in model.items():
@@ -102,6 +104,21 @@ class ShapeTests(SynchronousTestCase):
         self.index = KeyIndex(1 << 20, chunk_keys=32)
         for number in range(2_000):
             put(self.index, b"%04d" % number, bytes(10), lease=number // 1_999)
+
+    def test_deletions_in_ascending_order_leave_no_tiny_chunks(self):
+        for number in range(2_000):
+            if number % 16:
+                self.index.remove(b"%04d" % number, b"")
+        self.assertLess(len(self.index.chunks), len(self.index) // 4)
+
+    def test_a_chunk_frees_the_memory_of_keys_that_are_deleted_one_by_one(self):
+        index = KeyIndex(0)
+        for number in range(500):
+            put(index, b"%04d" % number, b"v")
+        full_bytes = getsizeof(index.chunks[0].numbers)
+        for number in range(400):
+            index.remove(b"%04d" % number, b"")
+        self.assertLess(getsizeof(index.chunks[0].numbers), full_bytes / 4)
 
     def test_deletions_leave_no_crumbs(self):
         """If few keys of each chunk survive, their chunks are joined."""
