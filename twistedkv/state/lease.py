@@ -5,12 +5,18 @@ Leases are granted, revoked and attached by log entries, on every member. When t
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from sys import intern
+from sys import getsizeof, intern
 
 from twistedkv.errors import LeaseExistsError, LeaseNotFoundError, LeaseTTLTooLargeError
 from twistedkv.pb.lease_pb2 import Lease as LeaseRecord
 
 MAX_TTL_S = 9_000_000_000  # etcd lessor.go, MaxLeaseTTL: more would overflow Go's durations
+
+# The memory of a lease. This includes its deadline, because any member may become the leader.
+_LEASE_BYTES = 470
+_SET_BYTES = 160  # The memory of a lease's set of keys, if it has any.
+_ATTACHED_BYTES = 110  # The memory of an attached key without its text, which may be a copy of that in the index.
+_SPARSE_BYTES = 256  # A set does not shrink, so it is replaced if it takes more than this for each key.
 
 # Leases share this object, because an empty set would take more memory than the rest of a lease.
 _NO_KEYS: frozenset[bytes] = frozenset()
@@ -19,7 +25,7 @@ _NO_KEYS: frozenset[bytes] = frozenset()
 class StoredLease:
     """One lease and the keys attached to it."""
 
-    __slots__ = ("highest", "id", "keys", "lowest", "owner", "remaining_ttl_s", "ttl_s")
+    __slots__ = ("highest", "id", "keys", "keys_bytes", "lowest", "owner", "remaining_ttl_s", "ttl_s")
 
     def __init__(self, lease_id: int, ttl_s: int, remaining_ttl_s: int = 0, owner: str = "") -> None:
         self.id = lease_id  # A signed 64-bit number other than 0.
@@ -28,24 +34,40 @@ class StoredLease:
         # The user against whose quota the lease counts; empty before the feature level QUOTAS.
         self.owner = intern(owner)
         self.keys: set[bytes] | frozenset[bytes] = _NO_KEYS
-        self.lowest = self.highest = b""  # The lowest and the highest of all keys that were ever attached.
+        self.keys_bytes = 0  # The memory of ``keys``.
+        self.lowest = self.highest = b""  # The lowest and the highest key since the lease last had none.
 
-    def attach(self, key: bytes) -> None:
-        """Attach ``key``."""
+    def attach(self, key: bytes) -> int:
+        """Attach ``key``; returns the memory that this takes."""
+        added_bytes = _ATTACHED_BYTES + len(key)
         if isinstance(self.keys, frozenset):
             self.keys = {key}
             self.lowest = self.highest = key
+            added_bytes += _SET_BYTES
+        elif key in self.keys:
+            return 0
         else:
             self.keys.add(key)
             if key < self.lowest:
                 self.lowest = key
             elif key > self.highest:
                 self.highest = key
+        self.keys_bytes += added_bytes
+        return added_bytes
 
-    def detach(self, key: bytes) -> None:
-        """Detach ``key``; does nothing if it is not attached."""
-        if not isinstance(self.keys, frozenset):
-            self.keys.discard(key)
+    def detach(self, key: bytes) -> int:
+        """Detach ``key`` if it is attached; returns the memory that this frees."""
+        if isinstance(self.keys, frozenset) or key not in self.keys:
+            return 0
+        self.keys.remove(key)
+        freed_bytes = _ATTACHED_BYTES + len(key)
+        if not self.keys:
+            self.keys, self.lowest, self.highest = _NO_KEYS, b"", b""
+            freed_bytes += _SET_BYTES
+        elif getsizeof(self.keys) > _SPARSE_BYTES * len(self.keys):
+            self.keys = set(self.keys)
+        self.keys_bytes -= freed_bytes
+        return freed_bytes
 
     @property
     def initial_s(self) -> int:
@@ -60,6 +82,7 @@ class Lessor:
 
     Attributes:
         owned: the number of leases of each user who has any.
+        memory_bytes: the memory of the leases, their deadlines and their sets of keys.
     """
 
     def __init__(self, min_ttl_s: int = 1, leases: Iterable[StoredLease] = ()) -> None:
@@ -70,8 +93,9 @@ class Lessor:
         self.min_ttl_s = min_ttl_s
         self._leases = {lease.id: lease for lease in leases}
         self.owned: dict[str, int] = {}
+        self.memory_bytes = 0
         for lease in self._leases.values():
-            self._count(lease.owner, 1)
+            self._count(lease, 1)
 
     def subscribe(self, on_granted: Callable[[StoredLease], None], on_revoked: Callable[[StoredLease], None]) -> None:
         """Call these functions for each lease that is granted or revoked from now on. There is only one subscriber."""
@@ -112,7 +136,7 @@ class Lessor:
             raise LeaseExistsError
         lease = self._leases[lease_id] = StoredLease(lease_id, max(ttl_s, self.min_ttl_s), owner=owner)
         self.granted += 1
-        self._count(owner, 1)
+        self._count(lease, 1)
         self._on_granted(lease)
         return lease
 
@@ -121,7 +145,7 @@ class Lessor:
         lease = self.get(lease_id)
         del self._leases[lease_id]
         self.revoked += 1
-        self._count(lease.owner, -1)
+        self._count(lease, -1)
         self._on_revoked(lease)
         return lease
 
@@ -129,7 +153,7 @@ class Lessor:
         """Attach keys to their leases, given pairs of key and lease ID. Used when a member loads its state."""
         for key, lease_id in leased if self._leases else ():
             if lease_id in self._leases:
-                self._leases[lease_id].attach(key)
+                self.attach(lease_id, key)
 
     def restore(self, other: Lessor) -> None:
         """Take over the leases of ``other`` with their keys; do not use ``other`` afterwards.
@@ -138,7 +162,7 @@ class Lessor:
         are kept. Only followers install snapshots, so there are no deadlines to preserve.
         """
         before, self._leases = self._leases, other._leases
-        self.owned = other.owned
+        self.owned, self.memory_bytes = other.owned, other.memory_bytes
         # A lease with the same id but another TTL was revoked and granted again in between.
         for lease in before.values():
             if not _same(lease, self._leases.get(lease.id)):
@@ -156,15 +180,16 @@ class Lessor:
 
     def attach(self, lease_id: int, key: bytes) -> None:
         """Attach ``key`` to an existing lease."""
-        self._leases[lease_id].attach(key)
+        self.memory_bytes += self._leases[lease_id].attach(key)
 
     def detach(self, lease_id: int, key: bytes) -> None:
         """Detach ``key`` from its lease; does nothing if the lease no longer exists."""
         if (lease := self._leases.get(lease_id)) is not None:
-            lease.detach(key)
+            self.memory_bytes -= lease.detach(key)
 
-    def _count(self, owner: str, change: int) -> None:
-        if owner:
+    def _count(self, lease: StoredLease, change: int) -> None:
+        self.memory_bytes += change * (_LEASE_BYTES + lease.keys_bytes)
+        if owner := lease.owner:
             self.owned[owner] = self.owned.get(owner, 0) + change
             if not self.owned[owner]:
                 del self.owned[owner]

@@ -1,5 +1,7 @@
 """Leases: which ones exist, and which keys they have."""
 
+from sys import getsizeof
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.errors import LeaseExistsError, LeaseNotFoundError, LeaseTTLTooLargeError
@@ -25,6 +27,32 @@ class LessorTests(SynchronousTestCase):
         self.lessor.subscribe(
             lambda lease: self.told.append(("granted", lease.id)), lambda lease: self.told.append(("revoked", lease.id))
         )
+
+    def test_the_memory_is_the_same_after_a_snapshot_and_is_freed_by_revocations(self):
+        for lease_id in (1, 2):
+            self.lessor.grant(lease_id, 5)
+        without_keys = self.lessor.memory_bytes
+        for lease_id, key in ((1, bytes(1000)), (1, b"a"), (1, b"a"), (2, b"b")):
+            self.lessor.attach(lease_id, key)
+        for lease_id in (1, 2, 2):
+            self.lessor.detach(lease_id, b"b")
+        self.assertGreater(self.lessor.memory_bytes, without_keys + 1000)
+        loaded, restored = Lessor(leases=[StoredLease(1, 5), StoredLease(2, 5)]), Lessor()
+        loaded.reattach([(bytes(1000), 1), (b"a", 1)])
+        restored.restore(loaded)
+        self.assertEqual(restored.memory_bytes, self.lessor.memory_bytes)
+        for lease_id in (1, 2):
+            restored.revoke(lease_id)
+        self.assertEqual(restored.memory_bytes, 0)
+
+    def test_a_lease_frees_the_memory_of_detached_keys(self):
+        lease = self.lessor.grant(1, 5)
+        for number in range(10_000):
+            self.lessor.attach(1, b"%d" % number)
+        for number in range(1, 10_000):
+            self.lessor.detach(1, b"%d" % number)
+        self.assertEqual(lease.keys, {b"0"})
+        self.assertLess(getsizeof(lease.keys), 1000)
 
     def test_a_lease_is_granted_as_asked(self) -> None:
         """A client may choose any id except 0, even a negative one."""
