@@ -24,6 +24,7 @@ MAX_HISTORY_BYTES: Final = 32 << 20  # This is enough for a thousand changes of 
 QUOTA_DIVISOR: Final = 16
 
 _EVENT_BYTES: Final = 100  # The maximum size of an event in the database, without its strings.
+_OBJECTS_BYTES: Final = 400  # The memory of an event, in addition to its size in the database.
 _MAX_CHARACTER_BYTES: Final = 4  # The maximum size of a character, in UTF-8 and in the memory of a string.
 
 
@@ -74,6 +75,11 @@ class V2History:
     def last(self) -> int:
         """The index of the last event; 0 if there is none."""
         return self.events[-1].index if self.events else 0
+
+    @property
+    def memory_bytes(self) -> int:
+        """The most memory that the events take. They take less while they share their values with the tree."""
+        return self.size_bytes + _OBJECTS_BYTES * len(self.events)
 
     @property
     def fresh_bytes(self) -> int:

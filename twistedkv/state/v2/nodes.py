@@ -7,6 +7,7 @@ about to change, and the listing keeps the old state of those that it may still 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import islice
+from sys import getsizeof
 from typing import Final, NamedTuple
 
 from twistedkv.scheduling.slices import SliceSize, drained, sort_in_slices
@@ -14,6 +15,9 @@ from twistedkv.state.v2.events import NodeView
 
 _TINY: Final = 32  # A directory that needs no more than this fraction of a slice is listed at once.
 _NODE_BYTES: Final = 80  # The size of a listed node, without its path and value.
+_STORED_BYTES: Final = 370  # The memory of a node in the tree, without the text of its path, name and value.
+_DIRECTORY_BYTES: Final = 100  # The additional memory of a directory.
+EXPIRY_BYTES: Final = 130  # The additional memory of a node that expires.
 
 
 @dataclass(slots=True, eq=False)
@@ -31,6 +35,13 @@ class V2Node:
     def is_hidden(self) -> bool:
         """Whether listings omit it, because its name starts with an underscore."""
         return self.path.startswith("_", self.path.rfind("/") + 1)
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of this node in the tree, without the nodes below it."""
+        size_bytes = _STORED_BYTES + text_bytes(self.path) + text_bytes(self.path[self.path.rfind("/") + 1 :])
+        size_bytes += text_bytes(self.value) if self.children is None else _DIRECTORY_BYTES
+        return size_bytes + EXPIRY_BYTES if self.expires_ns else size_bytes
 
     def view(self) -> NodeView:
         """A copy without the children."""
@@ -151,6 +162,12 @@ def nested(listed: Iterable[tuple[int, NodeView]]) -> NodeView:
         children = by_depth.pop(depth + 1, None)
         by_depth.setdefault(depth, []).append(view._replace(nodes=tuple(reversed(children))) if children else view)
     return by_depth[0][0]
+
+
+def text_bytes(text: str) -> int:
+    """The memory for the characters of a string, which take 1, 2 or 4 bytes each."""
+    # A copy is measured, because the size of a string grows if Python caches its UTF-8.
+    return len(text) if text.isascii() else getsizeof(text + " ") - getsizeof(" ")
 
 
 def _path_bytes(node: V2Node) -> bytes:

@@ -24,7 +24,7 @@ from sortedcontainers import SortedList
 from twistedkv.scheduling.slices import SLICE, SliceSize, Steps, at_once, sort_in_slices
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import PERMANENT, NodeView, V2Action, V2Counters, V2Event
-from twistedkv.state.v2.nodes import V2Listing, V2Node, nested
+from twistedkv.state.v2.nodes import EXPIRY_BYTES, V2Listing, V2Node, nested, text_bytes
 from twistedkv.state.v2.watch import V2Hub
 
 CLUSTER: Final = "/0"  # The cluster's own nodes, such as its members.
@@ -65,6 +65,7 @@ class V2Store:
         self.hub = hub
         self.index = 0  # The index of the last change.
         self.counters = V2Counters()
+        self.memory_bytes = 0  # The memory of the nodes below the root. The history has its own size.
         # The paths of the nodes that were changed or removed since the last write to the database.
         self.changed: set[str] = set()
         # Whether an entry is being applied in slices. The database must not get any part of it yet.
@@ -131,6 +132,7 @@ class V2Store:
         self.index = other.index
         self.changed = other.changed
         self.is_changing, self.removed_prefix = False, ""
+        self.memory_bytes, other.memory_bytes = other.memory_bytes, self.memory_bytes
         self._nodes, other._nodes = other._nodes, self._nodes
         self._expiries, other._expiries = other._expiries, self._expiries
         self._listings, other._listings = other._listings, self._listings
@@ -347,7 +349,13 @@ class V2Store:
             if self._listings:
                 V2Listing.preserve(self._listings, node)
         self.index += 1
-        node.value, node.children = ("", {}) if is_dir else (value, None)
+        if is_dir:
+            self.memory_bytes -= node.memory_bytes
+            node.value, node.children = "", {}
+            self.memory_bytes += node.memory_bytes
+        else:
+            self.memory_bytes += text_bytes(value) - text_bytes(node.value)
+            node.value = value
         node.created = node.modified = self.index
         self._set_expiry(node, expires_ns)
         self.changed.add(path)
@@ -379,6 +387,7 @@ class V2Store:
         self.index += 1
         if node.children is None:
             if not refresh:
+                self.memory_bytes += text_bytes(value) - text_bytes(node.value)
                 node.value = value
             node.modified = self.index
         self._set_expiry(node, expires_ns)
@@ -407,6 +416,8 @@ class V2Store:
         if self._listings:
             V2Listing.preserve(self._listings, parent)
         del parent.children[node.path[slash + 1 :]]
+        if not parent.children:
+            parent.children.clear()  # This frees its table.
         gone = NodeView(node.path, None, node.children is not None, PERMANENT, (), self.index, node.created)
         return V2Event(action, gone, node.view(), self.index)
 
@@ -425,6 +436,7 @@ class V2Store:
             else:
                 node = above.pop()
             del self._nodes[node.path]
+            self.memory_bytes -= node.memory_bytes
             if node.expires_ns:
                 self._expiries.remove((node.expires_ns, node.path))
             yield node.path
@@ -435,6 +447,7 @@ class V2Store:
             V2Listing.preserve(self._listings, parent)
         parent.children[node.path[node.path.rfind("/") + 1 :]] = node
         self._nodes[node.path] = node
+        self.memory_bytes += node.memory_bytes
         if node.expires_ns:
             self._expiries.add((node.expires_ns, node.path))
 
@@ -442,6 +455,7 @@ class V2Store:
         if node.expires_ns != expires_ns:
             if node.expires_ns:
                 self._expiries.remove((node.expires_ns, node.path))
+            self.memory_bytes += EXPIRY_BYTES * (bool(expires_ns) - bool(node.expires_ns))
             node.expires_ns = expires_ns
             if expires_ns:
                 self._expiries.add((expires_ns, node.path))

@@ -167,6 +167,7 @@ class TreeMachine(RuleBasedStateMachine):
         ]
         assert sorted(found) == sorted(expected)
         assert self.tree.index == self.model.index
+        assert self.tree.memory_bytes == sum(node.memory_bytes for node in self.tree.nodes() if node.path != "/")
         assert self.tree.first_end_ns == min((node[5] for node in expected if node[5]), default=None)
         told = [
             f"{'add' if event.refresh else 'notify'} {event.action} {event.node[0]} {event.index}"
