@@ -8,8 +8,11 @@ Sources: etcd ``server/auth/store.go``, ``range_perm_cache.go``.
 
 import base64
 import binascii
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Mapping
+from copy import copy
 from functools import lru_cache, singledispatchmethod
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from google.protobuf.message import Message
@@ -25,6 +28,14 @@ ROOT: Final = "root"  # The name of the user and of the role that may do everyth
 
 ENABLED: Final = b"authEnabled"  # These are keys in Bucket.AUTH, with etcd's values.
 REVISION: Final = b"authRevision"
+
+# These are amounts of memory, without the text.
+_USER_BYTES: Final = 1300
+_GRANT_BYTES: Final = 160  # For each role of a user.
+_ROLE_BYTES: Final = 140
+_CACHED_BYTES: Final = 600  # For each entry in the cache of permissions.
+_RANGE_BYTES: Final = 100  # For each range in such an entry.
+_MAX_CACHED_BYTES: Final = 8 << 20  # The limit of the cached permissions.
 
 # A function that writes a record together with the entry that is being applied.
 Record = Callable[[Bucket, bytes, bytes | None], None]
@@ -83,9 +94,23 @@ class AuthStore:
         settings = settings or {}
         self.enabled = settings.get(ENABLED) == b"\1"
         self.revision = int.from_bytes(settings.get(REVISION, b"\1"), "big")
-        self._users = {name.decode(): User.FromString(value) for name, value in (users or {}).items()}
-        self._roles = {name.decode(): Role.FromString(value) for name, value in (roles or {}).items()}
+        self._users: dict[str, User] = {}  # A message is never changed, because it would keep its old content, too.
+        self._roles: dict[str, bytes] = {}  # These are encoded, which takes a fraction of the memory.
+        self._holders: dict[str, set[str]] = {}  # The users of each role that has any.
+        self._stored_bytes = 0
         self.permissions = lru_cache(maxsize=1024)(self._permissions_of)
+        self._combined: dict[tuple[str, ...], UserPermissions] = {}  # Users with the same roles share an entry.
+        self._cached_bytes = 0
+        for name, encoded in (users or {}).items():
+            self._replace_user(name.decode(), encoded)
+        for name, encoded in (roles or {}).items():
+            Role.FromString(encoded)  # A corrupt record must fail now, and not when an entry is applied.
+            self._replace_role(name.decode(), encoded)
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of the users and roles, and of the permissions that are cached for them."""
+        return self._stored_bytes + self._cached_bytes
 
     def restore(self, other: AuthStore) -> None:
         """Take over the content of ``other``; do not use ``other`` afterwards."""
@@ -95,7 +120,8 @@ class AuthStore:
                 self._end_logins(name)
         self.enabled, self.revision = other.enabled, other.revision
         self._users, self._roles = other._users, other._roles
-        self.permissions.cache_clear()
+        self._holders, self._stored_bytes = other._holders, other._stored_bytes
+        self._clear_cache()
         self._report_change()
 
     def find(self, name: str) -> User | None:
@@ -151,10 +177,23 @@ class AuthStore:
         if caller.revision < self.revision:
             raise errors.OldAuthRevisionError
         user = self._users.get(caller.user)
-        roles = [] if user is None else user.roles
+        roles = () if user is None else tuple(user.roles)
         if ROOT in roles:
             return _EVERYTHING
-        return UserPermissions.of(self._roles[name] for name in roles if name in self._roles)
+        if roles not in self._combined:
+            if self._cached_bytes > _MAX_CACHED_BYTES:
+                self._clear_cache()
+            found = [self._role(name) for name in roles if name in self._roles]
+            self._combined[roles] = UserPermissions.of(found)
+            self._cached_bytes += _CACHED_BYTES + sum(
+                2 * (role.ByteSize() + _RANGE_BYTES * len(role.keyPermission)) for role in found
+            )
+        return self._combined[roles]
+
+    def _clear_cache(self) -> None:
+        self.permissions.cache_clear()
+        self._combined.clear()
+        self._cached_bytes = 0
 
     @singledispatchmethod
     def apply(self, request: Message) -> Message | None:
@@ -212,14 +251,14 @@ class AuthStore:
     @apply.register
     def _delete_user(self, request: pb.AuthUserDeleteRequest) -> None:
         self.check_deletable(request.name)
-        del self._users[request.name]
+        self._replace_user(request.name, None)
         self._record(Bucket.AUTH_USERS, request.name.encode(), None)
         self._end_logins(request.name)
         self._commit()
 
     @apply.register
     def _change_password(self, request: pb.AuthUserChangePasswordRequest) -> None:
-        user = self._user(request.name)
+        user = copy(self._user(request.name))
         user.password = b"" if user.options.no_password else _password_of(request)
         self._put_user(user)
         self._end_logins(request.name)
@@ -228,8 +267,8 @@ class AuthStore:
     @apply.register
     def _grant_role(self, request: pb.AuthUserGrantRoleRequest) -> None:
         user = self._user(request.user)
-        if request.role != ROOT:
-            self._role(request.role)
+        if request.role != ROOT and request.role not in self._roles:
+            raise errors.RoleNotFoundError
         if request.role not in user.roles:
             self._set_roles(user, [*user.roles, request.role])
             self._commit()
@@ -266,11 +305,11 @@ class AuthStore:
         if self.enabled and request.role == ROOT:
             raise errors.InvalidAuthManagementError
         self._role(request.role)
-        del self._roles[request.role]
+        self._replace_role(request.role, None)
         self._record(Bucket.AUTH_ROLES, request.role.encode(), None)
-        for user in list(self._users.values()):
-            if request.role in user.roles:
-                self._set_roles(user, [role for role in user.roles if role != request.role])
+        for name in sorted(self._holders.get(request.role, ())):
+            user = self._users[name]
+            self._set_roles(user, [role for role in user.roles if role != request.role])
         self._commit()
 
     @apply.register
@@ -293,13 +332,13 @@ class AuthStore:
         if not new.key or (new.range_end not in (b"", FROM_KEY) and new.range_end <= new.key):
             raise errors.InvalidAuthManagementError
         role = self._role(request.name)
+        granted, key_of = role.keyPermission, attrgetter("key")
         # As in etcd, only the first permission with this key is compared, so later ones may be duplicates.
-        first = next((perm for perm in role.keyPermission if perm.key >= new.key), None)
-        if first is not None and (first.key, first.range_end) == (new.key, new.range_end):
-            first.permType = new.permType
+        at = bisect_left(granted, new.key, key=key_of)
+        if at < len(granted) and (granted[at].key, granted[at].range_end) == (new.key, new.range_end):
+            granted[at].permType = new.permType
         else:
-            role.keyPermission.append(new)
-            role.keyPermission.sort(key=lambda perm: perm.key)
+            granted.insert(bisect_right(granted, new.key, key=key_of), new)
         self._put_role(role)
         self._commit()
 
@@ -320,22 +359,45 @@ class AuthStore:
         return user
 
     def _role(self, name: str) -> Role:
-        role = self._roles.get(name)
-        if role is None:
+        if name not in self._roles:
             raise errors.RoleNotFoundError
-        return role
+        return Role.FromString(self._roles[name])
 
     def _set_roles(self, user: User, roles: list[str]) -> None:
+        user = copy(user)
         user.roles[:] = sorted(roles, key=str.encode)
         self._put_user(user)
 
     def _put_user(self, user: User) -> None:
-        self._users[user.name.decode()] = user
-        self._record(Bucket.AUTH_USERS, user.name, user.SerializeToString(deterministic=True))
+        encoded = user.SerializeToString(deterministic=True)
+        self._replace_user(user.name.decode(), encoded)
+        self._record(Bucket.AUTH_USERS, user.name, encoded)
 
     def _put_role(self, role: Role) -> None:
-        self._roles[role.name.decode()] = role
-        self._record(Bucket.AUTH_ROLES, role.name, role.SerializeToString(deterministic=True))
+        encoded = role.SerializeToString(deterministic=True)
+        self._replace_role(role.name.decode(), encoded)
+        self._record(Bucket.AUTH_ROLES, role.name, encoded)
+
+    def _replace_user(self, name: str, encoded: bytes | None) -> None:
+        """Add, change or, without ``encoded``, remove a user in memory."""
+        if (old := self._users.pop(name, None)) is not None:
+            self._stored_bytes -= _user_bytes(old)
+            for role in set(old.roles):
+                self._holders[role].remove(name)
+                if not self._holders[role]:
+                    del self._holders[role]
+        if encoded is not None:
+            user = self._users[name] = User.FromString(encoded)
+            self._stored_bytes += _user_bytes(user)
+            for role in user.roles:
+                self._holders.setdefault(role, set()).add(name)
+
+    def _replace_role(self, name: str, encoded: bytes | None) -> None:
+        if (old := self._roles.pop(name, None)) is not None:
+            self._stored_bytes -= _ROLE_BYTES + len(name.encode()) + len(old)
+        if encoded is not None:
+            self._roles[name] = encoded
+            self._stored_bytes += _ROLE_BYTES + len(name.encode()) + len(encoded)
 
     def _report_change(self) -> None:
         for changed in list(self.on_changed):
@@ -357,8 +419,12 @@ class AuthStore:
     def _commit(self) -> None:
         self.revision += 1
         self._record(Bucket.AUTH, REVISION, self.revision.to_bytes(8, "big"))
-        self.permissions.cache_clear()
+        self._clear_cache()
         self._report_change()
+
+
+def _user_bytes(user: User) -> int:
+    return _USER_BYTES + len(user.name) + user.ByteSize() + _GRANT_BYTES * len(user.roles)
 
 
 def _password_of(request: pb.AuthUserAddRequest | pb.AuthUserChangePasswordRequest) -> bytes:

@@ -53,6 +53,31 @@ class AuthStoreTests(SynchronousTestCase):
     def caller(self, name: str) -> Caller:
         return Caller(name, self.store.revision)
 
+    def test_the_memory_is_the_same_after_a_restart_and_is_freed_by_deletions(self):
+        self.with_users()
+        self.apply(pb.AuthUserChangePasswordRequest(name="alice", hashedPassword="abcd" * 9))
+        restored = AuthStore(self.record)
+        restored.restore(AuthStore(self.record, *self.records.values()))
+        self.assertEqual(restored.memory_bytes, self.store.memory_bytes)
+        restored.permissions(self.caller("alice"))
+        self.assertGreater(restored.memory_bytes, self.store.memory_bytes)
+        restored.apply(pb.AuthRoleDeleteRequest(role="r"))
+        self.assertFalse(restored.has_role("alice", "r"))
+        for name in ("alice", "root"):
+            restored.apply(pb.AuthUserDeleteRequest(name=name))
+        self.assertEqual(restored.memory_bytes, 0)
+
+    def test_the_cached_permissions_are_limited(self):
+        large = Permission(key=bytes(1 << 20))
+        self.apply(pb.AuthRoleAddRequest(name="all"), pb.AuthRoleGrantPermissionRequest(name="all", perm=large))
+        names = [str(number) for number in range(40)]
+        for name in names:
+            self.apply(pb.AuthUserAddRequest(name=name), pb.AuthRoleAddRequest(name=name))
+            self.apply(*(pb.AuthUserGrantRoleRequest(user=name, role=role) for role in (name, "all")))
+        for name in names:
+            self.assertTrue(self.store.permissions(self.caller(name)).read.covers(large.key, b""))
+        self.assertLess(self.store.memory_bytes, 16 << 20)
+
     def test_everything_is_allowed_while_disabled(self) -> None:
         """Without authentication nobody needs a name."""
         self.with_users()
