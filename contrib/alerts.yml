@@ -154,6 +154,29 @@ groups:
             --auto-compaction-threshold=80, which deletes only as much history as necessary. etcd lacks that option;
             try `tkv defrag --cluster`, which deletes nothing. `tkv help maintenance` has the other remedies.
 
+      - alert: KVMemoryNearlyFull
+        # Fires when keys, leases and users take more than 80 % of what a member's memory limit leaves them.
+        expr: twistedkv_memory_data_bytes / (twistedkv_memory_data_room_bytes > 0) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The data of {{ $labels.instance }} take {{ $value | humanizePercentage }} of their memory.
+          description: >-
+            When one member's memory is full, the cluster accepts no more writes. Restart the member with a higher
+            memory limit, or delete keys. `tkv doctor` shows what uses the memory.
+
+      - alert: KVMemoryFull
+        # Fires when a member's memory is full, so the cluster accepts no writes.
+        expr: twistedkv_memory_full > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: The memory of {{ $labels.instance }} is full, so the cluster accepts no writes.
+          description: >-
+            Reads, lease renewals and deletions still work. Restart the member with a higher memory limit, or delete
+            keys. The member then clears its alarm.
+
       - alert: KVDatabaseBloated
         # Fires when the files of the database are larger than its quota, and more than half of them is unused.
         expr: >-
@@ -194,6 +217,7 @@ groups:
         expr: >-
           max by (job) (
             etcd_debugging_server_alarms{alarm_type="NOSPACE"} and on (job, instance) twistedkv_build_info
+            unless on (job) twistedkv_memory_full > 0
           ) > 0
           or max by (job) (
             etcd_mvcc_db_total_size_in_bytes + 1.6e6 > (etcd_server_quota_backend_bytes > 0)
@@ -202,6 +226,7 @@ groups:
           or max by (job) (
             etcd_debugging_server_alarms{alarm_type="NOSPACE"} > 0
             and on (job) increase(grpc_server_handled_total{grpc_code="ResourceExhausted"}[5m]) > 0
+            unless on (job) twistedkv_memory_full > 0
           )
         labels:
           severity: critical

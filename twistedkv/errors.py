@@ -205,6 +205,11 @@ class NoSpaceError(KVError):
     code, text = Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded"
 
 
+class MemoryFullError(NoSpaceError):
+    _limit = "memory"  # See twistedkv.protocols.limitlog.
+    text = "twistedkv: a member's memory is full; delete keys, or raise its memory limit"
+
+
 class TooManyRequestsError(KVError):
     # The wire code is UNKNOWN, not RESOURCE_EXHAUSTED: etcd maps this error to a client-side error object.
     code, text = Code.UNKNOWN, "etcdserver: too many requests"
@@ -501,5 +506,6 @@ def error_of(code: Code, text: str) -> KVError:
         return QuotaExceededError(text.removeprefix(f"{QuotaExceededError.text}: "))
     if limited := _RATE_LIMITED.fullmatch(text):
         return RateLimitedError(limited[1], float(limited[2]))
-    known = next((error_class for error_class in KVError.__subclasses__() if error_class.text == text), None)
+    classes: list[type[KVError]] = [*KVError.__subclasses__(), MemoryFullError]
+    known = next((error_class for error_class in classes if error_class.text == text), None)
     return RPCError(code, text) if known is None or known is RPCError else known()

@@ -45,7 +45,7 @@ def lowered_limits() -> MonkeyPatcher:
         (hub, "MAX_SHARED_WATCHES", 2),
         (hub, "MAX_SEPARATE_FEEDS", 1),
         # The HTTP API: room for two long polls, and most changes with a large value are encoded in slices.
-        (polls, "MAX_POLL_BYTES", 8_000),
+        (polls, "_POLL_BYTES", hub.MAX_WATCH_BYTES * 2 // 5),
         (streams, "_SMALL_BYTES", 200),
         (streams, "HEARTBEAT_S", 1.5),
         # Changes on their way.

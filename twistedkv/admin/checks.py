@@ -26,7 +26,7 @@ from twistedkv.admin.links import as_peers_see, check_links, is_running
 from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.admin.quotas import HIGH, QuotaKind
 from twistedkv.admin.slowmembers import check_cpu, check_packet_loss
-from twistedkv.admin.space import advice_for_alarm, check_space
+from twistedkv.admin.space import advice_for_alarm, check_memory, check_space, has_full_memory
 from twistedkv.admin.stuck import check_stuck
 from twistedkv.admin.workloads import check_workload_cas
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
@@ -271,9 +271,10 @@ def _check_v2(facts: ClusterFacts) -> Iterator[Finding]:
 
 def _check_alarms(facts: ClusterFacts) -> Iterator[Finding]:
     names = {member.member_id: member.label for member in facts.members}
+    full_memory = {member.member_id for member in facts.members if has_full_memory(member)}  # See check_memory.
     for alarm in facts.alarms or ():
         name = names.get(alarm.memberID, f"{alarm.memberID:x}")
-        if alarm.alarm == pb.NOSPACE:
+        if alarm.alarm == pb.NOSPACE and alarm.memberID not in full_memory:
             text = f"{name} has exceeded its quota, so the cluster rejects writes"
             yield Finding(Severity.PROBLEM, text, advice_for_alarm(alarm.memberID, facts))
         elif alarm.alarm == pb.CORRUPT:
@@ -449,6 +450,7 @@ _CHECKS: Final[tuple[Callable[[ClusterFacts], Iterator[Finding]], ...]] = (
     check_stuck,
     _check_primaries,
     check_space,
+    check_memory,
     _check_quotas,
     _check_clocks,
     _check_certificates,

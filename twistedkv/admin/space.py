@@ -1,9 +1,11 @@
-"""Checks how much of its quota each database uses, and how much of its files is unused."""
+"""Checks how much of its quota and its memory each member uses, and how much of its files is unused."""
 
 from collections.abc import Iterator
 from typing import Final
 
 from twistedkv.admin.facts import ClusterFacts, Finding, MemberFacts, Severity, only_on, with_status
+from twistedkv.config.memory import mib_text
+from twistedkv.config.memoryaccount import NEARLY_FULL
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.storage.volumes import volume_warning
@@ -44,6 +46,38 @@ def advice_for_alarm(member_id: int, facts: ClusterFacts) -> str:
     if quota < 0 or quota_used_bytes(member, member.status) < max(_FULL * quota, 0.99 * quota - _LARGE_WRITE_BYTES):
         return f"It has room again, so {disarm}"
     return f"{_advice_to_make_room(member, member.status, facts)}. Then {disarm}"
+
+
+def memory_use(member: MemberFacts) -> tuple[int, int]:
+    """The memory of a member's data, and the room for them. The room is 0 if it is unlimited or unknown."""
+    used, room = (member.metrics.get(f"twistedkv_memory_data_{name}", 0) for name in ("bytes", "room_bytes"))
+    return int(used), int(room)
+
+
+def has_full_memory(member: MemberFacts) -> bool:
+    """Whether full memory is the cause of a member's NOSPACE alarm."""
+    return bool(member.metrics.get("twistedkv_memory_full", 0))
+
+
+def check_memory(facts: ClusterFacts) -> Iterator[Finding]:
+    """Report members whose data fill, or nearly fill, their memory limit."""
+    limited = [member for member in facts.members if memory_use(member)[1]]
+    highest = 0.0
+    for member in limited:
+        used, room = memory_use(member)
+        highest = max(highest, used / room)
+        text = f"the data of {member.label} take {used / room:.0%} of their {mib_text(room)} of memory"
+        samples = sorted(member.metrics.samples("twistedkv_memory_used_bytes"), key=lambda sample: -sample.value)
+        parts = ", ".join(f"{sample.labels['part']} {mib_text(int(sample.value))}" for sample in samples[:3])
+        advice = f"Raise its memory limit, or delete keys. Its largest parts: {parts}"
+        if has_full_memory(member):
+            yield Finding(
+                Severity.PROBLEM, f"{text}, so the cluster rejects writes", f"{advice}. The alarm clears by itself"
+            )
+        elif used > NEARLY_FULL * room:
+            yield Finding(Severity.WARNING, text, advice)
+    if limited and highest <= NEARLY_FULL:
+        yield Finding(Severity.OK, f"at most {highest:.0%} of the memory for data is used{only_on(limited, facts)}")
 
 
 def _quota_bytes(member: MemberFacts, status: pb.StatusResponse) -> float:

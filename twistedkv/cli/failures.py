@@ -16,6 +16,7 @@ from twistedkv.errors import (
     AuthFailedError,
     DowngradeTargetError,
     LeaseNotFoundError,
+    MemoryFullError,
     NoLeaderError,
     NoSpaceError,
     NotServingError,
@@ -98,6 +99,8 @@ def hint(text: str, settings: GlobalSettings, action: str = "") -> str:
         return "the server has carried out the request, but its response exceeds --max-recv-bytes"
     if NoSpaceError.text in text:
         return "`tkv doctor` explains how to free space in the database or on its disk"
+    if MemoryFullError.text in text:
+        return "`tkv doctor` names the member, and shows what uses its memory"
     if TooManyLearnersError.text in text:
         return "replicas count as learners; remove or promote one, or raise --max-learners on all members"
     if UnhealthyError.text in text:

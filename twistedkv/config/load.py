@@ -211,7 +211,7 @@ def _resolve(given: Mapping[str, RawSetting]) -> Config:
     values["quota_backend_bytes"] = values["quota_backend_bytes"] or DEFAULT_QUOTA_BYTES
     memory = values["memory"] = read_memory_limit()
     if "value-cache-bytes" not in given:
-        cache_bytes = min(values["value_cache_bytes"], memory.cache_bytes(key_bytes=0))
+        cache_bytes = min(values["value_cache_bytes"], memory.cache_bytes(used_bytes=0))
         values["value_cache_bytes"] = values["chosen_cache_bytes"] = cache_bytes
     for name in _ZERO_IS_DEFAULT:
         option = OPTION_OF_FIELD[name]

@@ -132,20 +132,13 @@ class MemoryLimit:
         free_bytes = self.free_bytes()
         return size_bytes <= free_bytes - min(self.hard.size_bytes // 4, free_bytes // 2)
 
-    def admits_writes(self, size_bytes: int) -> bool:
-        """Whether writes of this size may be pending. Beyond :attr:`max_write_bytes`, two more copies must fit."""
-        # The first comparison saves each put two calls.
-        return (
-            size_bytes <= self.size_bytes // 16 or size_bytes <= self.max_write_bytes or self.has_room(2 * size_bytes)
-        )
-
-    def cache_bytes(self, key_bytes: int) -> int:
-        """The room for cached values beside keys that take ``key_bytes``.
+    def cache_bytes(self, used_bytes: int) -> int:
+        """The room for cached values while keys, watches and everything else take ``used_bytes``.
 
         It is only a quarter of the free memory, because a small value takes twice its size, and a member has two
         caches while it installs a snapshot.
         """
-        return max((self.size_bytes - BASE_BYTES - REQUEST_BYTES - key_bytes) // 4, _MIN_CACHE_BYTES)
+        return max((self.size_bytes - BASE_BYTES - REQUEST_BYTES - used_bytes) // 4, _MIN_CACHE_BYTES)
 
     def scaled(self, buffer_bytes: int) -> int:
         """The size of a buffer under this limit. All buffers shrink by one factor, so their ratios stay the same."""

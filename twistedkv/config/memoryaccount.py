@@ -10,6 +10,7 @@ from typing import Final
 
 from twistedkv.config.memory import UNLIMITED, MemoryLimit
 
+NEARLY_FULL: Final = 0.8  # Warnings begin when the data take this share of their room.
 _SNAPSHOT_BYTES: Final = 96 << 20  # The memory for requests while a member holds its data twice.
 
 
@@ -26,6 +27,7 @@ class Part(StrEnum):
     RESPONSES = auto()  # These are being built, or are unread.
     EVENTS = auto()  # These are unread by watches.
     WRITES = auto()  # These are in the log, and not yet in the database.
+    SNAPSHOT = auto()  # This is the second copy of the data while a snapshot is installed.
     CACHE = auto()
 
 
@@ -45,7 +47,7 @@ class MemoryAccount:
     def __init__(self, limit: MemoryLimit = UNLIMITED) -> None:
         self.limit = limit
         self.room_bytes = limit.room_bytes
-        self._lasting_bytes = self.room_bytes * 3 // 4  # The room for data, connections and watches.
+        self._lasting_bytes = self.room_bytes * 5 // 6  # The room for data, connections and watches.
         self._sizes: dict[Part, list[Callable[[], int]]] = {part: [] for part in Part}
 
     def add(self, part: Part, size_bytes: Callable[[], int]) -> Callable[[], None]:
@@ -56,6 +58,11 @@ class MemoryAccount:
     def used_bytes(self, *parts: Part) -> int:
         """The memory of these parts, or of all."""
         return sum(size_bytes() for part in parts or Part for size_bytes in self._sizes[part])
+
+    @property
+    def free_bytes(self) -> int:
+        """The room that no part uses. It is negative if they exceed it."""
+        return self.room_bytes - self.used_bytes()
 
     def data_room_bytes(self, *, is_alone: bool) -> int:
         """The most that :data:`DATA` may take. A member with others needs it twice to install a snapshot."""
@@ -77,18 +84,20 @@ class MemoryAccount:
         return wanted_bytes <= (self._lasting_bytes - self.used_bytes(*DATA) - others_bytes) * 3 // 4
 
     def allowance(self, full_bytes: int, held_bytes: int) -> int:
-        """How much a buffer may hold now: half of the room that the other buffers and parts leave.
+        """The :meth:`share` of a buffer that has ``full_bytes`` without a memory limit."""
+        return self.share(self.limit.scaled(full_bytes), held_bytes)
+
+    def share(self, usual_bytes: int, held_bytes: int) -> int:
+        """How much a buffer may hold now: its usual size, but only half of the room that everything else leaves.
 
         It may always hold an eighth of its usual size, so that no kind of work stops the others.
 
         Args:
-            full_bytes: its size without a memory limit.
             held_bytes: what it holds, as far as the account knows that.
         """
         if not self.limit.is_limited:
-            return full_bytes
-        usual_bytes = self.limit.scaled(full_bytes)
-        return min(max((held_bytes + self.room_bytes - self.used_bytes()) // 2, usual_bytes // 8), usual_bytes)
+            return usual_bytes
+        return min(max((held_bytes + self.free_bytes) // 2, usual_bytes // 8), usual_bytes)
 
     def _excess_bytes(self, part: Part) -> int:
         return max(self.used_bytes(part) - int(self.room_bytes * _GUARANTEED_SHARES[part]), 0)

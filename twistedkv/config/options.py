@@ -614,11 +614,11 @@ class Config:
     memory: MemoryLimit = field(default=UNLIMITED, compare=False)
     chosen_cache_bytes: int | None = field(default=None, compare=False)
 
-    def cache_bytes_beside(self, key_bytes: int) -> int:
-        """The size of the value cache while the keys take ``key_bytes``. Only the default size depends on them."""
+    def cache_bytes_beside(self, used_bytes: int) -> int:
+        """The size of the value cache while all else takes ``used_bytes``. Only the default size depends on that."""
         if self.value_cache_bytes != self.chosen_cache_bytes:
             return self.value_cache_bytes
-        return min(self.value_cache_bytes, self.memory.cache_bytes(key_bytes))
+        return min(self.value_cache_bytes, self.memory.cache_bytes(used_bytes))
 
     @property
     def serves_v2(self) -> bool:

@@ -11,7 +11,7 @@ from twistedkv.admin.facts import CERTIFICATE_ENDS, MemberFacts, count_votes
 from twistedkv.admin.links import is_running
 from twistedkv.admin.probe import ScrapedMetrics
 from twistedkv.admin.servers import ALARM
-from twistedkv.admin.space import quota_used_bytes
+from twistedkv.admin.space import memory_use, quota_used_bytes
 from twistedkv.console.health import alarms_of, health_of
 
 _DATABASES: Final = {
@@ -84,6 +84,7 @@ def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
         "used": status.dbSizeInUse,
         "quota": status.dbSizeQuota or member.metrics.get("etcd_server_quota_backend_bytes", 0),
         "quotaUsed": quota_used_bytes(member, status),
+        "memory": dict(zip(("used", "room"), memory_use(member), strict=True)),
         "term": status.raftTerm,
         "index": status.raftAppliedIndex,
         "lag": max(0, newest - status.raftAppliedIndex),

@@ -7,11 +7,13 @@ and the simulation all build members here, with different :class:`~twistedkv.ser
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from random import Random
 from typing import Final
 
 from twisted.internet.defer import Deferred, succeed
 
+from twistedkv.config.memoryaccount import DATA, MemoryAccount, Part
 from twistedkv.pb.encode import HeaderEncoder
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import NOSPACE, AlarmRequest
@@ -60,6 +62,7 @@ from twistedkv.server.watch.delivery import EventDelivery
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.state.apply import Applier, LoadedState
 from twistedkv.state.auth.caller import header_of
+from twistedkv.state.v2.history import MAX_HISTORY_BYTES
 from twistedkv.state.watch.events import ResponseEncoder
 from twistedkv.state.watch.recent import PENDING_BYTES, RECENT_BYTES, RecentChanges
 from twistedkv.storage.backend import Backend, Bucket
@@ -69,6 +72,7 @@ from twistedkv.storage.wal.base import DurableWAL
 from twistedkv.storage.wal.format import RecoveredLog
 
 _REQUEST_TIMEOUT_S: Final = 5.0  # Two election timeouts are added to this (etcd server/config/config.go, ReqTimeout).
+_PAIR_BYTES: Final = 40  # The memory of a cached pair, without its content.
 GRPC_OVERHEAD_BYTES: Final = 512 << 10  # This is added to the request limit (etcd embed/etcd.go, grpcOverheadBytes).
 
 
@@ -233,7 +237,31 @@ def build_member(
         requests.read_memory.stop,
     ]
     lifecycle.at_halt.append(state.database.abandon)
+    _count_memory(host.memory, state, wal, requests, installer)
     return Member(host, lifecycle, state, wal, cluster, requests, events, raft_driver, installer, leases, leadership)
+
+
+def _count_memory(
+    memory: MemoryAccount, state: MemberState, wal: MemberWAL, requests: RequestParts, installer: SnapshotInstaller
+) -> None:
+    """Let the parts report to the account. The ports and the reads do that themselves."""
+    applier, hub, queues = state.applier, requests.hub, requests.proposer.write_queues
+    store, v2 = applier.store, applier.v2
+    memory.add(Part.KEYS, lambda: store.index.key_memory_bytes)
+    memory.add(Part.V2, lambda: v2.memory_bytes)
+    memory.add(Part.LEASES, lambda: applier.lessor.memory_bytes)
+    memory.add(Part.USERS, lambda: applier.auth.memory_bytes)
+    memory.add(Part.WATCHES, lambda: hub.watch_bytes + v2.hub.watcher_bytes)
+    memory.add(Part.EVENTS, lambda: hub.delivery.backlog.total_bytes)
+    memory.add(Part.WRITES, lambda: queues.memory_bytes + wal.node.log.size_bytes + state.database.backlog_bytes)
+    memory.add(Part.SNAPSHOT, lambda: memory.used_bytes(*DATA) if installer.busy else 0)
+    memory.add(
+        Part.CACHE, lambda: store.index.resident_bytes + min(store.index.resident_bytes, _PAIR_BYTES * len(store.index))
+    )
+    memory.add(Part.CACHE, lambda: sum(feed.recent.bytes for feed in hub.subscriptions.feeds))
+    memory.add(Part.CACHE, lambda: v2.hub.history.memory_bytes)
+    v2.hub.history.limit(min(v2.hub.history.limit_bytes, memory.limit.scaled(MAX_HISTORY_BYTES)))
+    v2.hub.has_room = partial(memory.admits, Part.WATCHES)
 
 
 def _build_state(
@@ -308,7 +336,7 @@ def _build_wal(
         database_bytes=lambda: state.database.size_bytes,
         slicer=host.slicer,
         keep_previous=state.database.is_remote,
-        memory=config.memory,
+        memory=host.memory,
     )
     return MemberWAL(node, writer, compactor)
 
@@ -416,7 +444,6 @@ def _build_requests(
         wake=lifecycle.wake,
         v2_refusal=cluster.guard.refusal,
         can_bind=cluster.replication.leader_has_bound_proposals,
-        memory=config.memory,
     )
     write_queues = WriteQueues(
         contention=host.slicer.contention,
@@ -426,7 +453,7 @@ def _build_requests(
         applied_index=lambda: state.applier.applied_index,
         clock=reactor,
         timeout_s=timeout_s,
-        memory=config.memory,
+        memory=host.memory,
     )
     reads = ReadIndexQueue(
         reactor,
@@ -470,7 +497,7 @@ def _build_requests(
     encoder = ResponseEncoder(cluster.header, config.max_request_bytes + GRPC_OVERHEAD_BYTES)
     hub = WatchHub(
         store=applier.store,
-        delivery=EventDelivery(encoder, lambda: node.term, host.slicer, lifecycle.halt, config.memory),
+        delivery=EventDelivery(encoder, lambda: node.term, host.slicer, lifecycle.halt, host.memory),
         database=state.database,
         reactor=reactor,
         random=Random(cluster.member_id ^ started_ms),
@@ -490,6 +517,7 @@ def _build_requests(
         # A full replica only refuses the writes of its own clients; an alarm would stop those of the whole cluster.
         raise_alarm=lambda: succeed(b"") if config.replica else proposer.propose_request(alarm),
         clock=reactor,
+        alarms=applier.alarms,
     )
     apply_wait = ApplyWait(applier, reactor, timeout_s)
     read_memory = ReadMemory(reactor, config.memory)

@@ -114,6 +114,12 @@ class Member:
         """Whether this member is a learner that refuses most requests, unlike a replica."""
         return self.is_learner and not self.config.replica
 
+    @property
+    def data_room_bytes(self) -> int:
+        """The memory for keys, leases and users. The only voter never has to install a snapshot beside them."""
+        is_alone = self.wal.node.configuration.voters == {self.cluster.member_id}
+        return self.host.memory.data_room_bytes(is_alone=is_alone)
+
     def until_leader(self, condition: Callable[[int], bool]) -> Deferred[int]:
         """Fires with the leader's id, or 0, as soon as it meets ``condition``. May be cancelled."""
 

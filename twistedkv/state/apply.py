@@ -4,13 +4,21 @@ The result depends only on the state and the entry, never on a clock, random num
 the same log have the same state. Source: etcd ``server/etcdserver/apply.go`` and ``server.go``.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import ClassVar, NamedTuple, Self
 
 from google.protobuf.message import Message
 
-from twistedkv.errors import Code, CompactedError, CorruptError, FutureRevisionError, NoSpaceError, RPCError
+from twistedkv.errors import (
+    Code,
+    CompactedError,
+    CorruptError,
+    FutureRevisionError,
+    MemoryFullError,
+    NoSpaceError,
+    RPCError,
+)
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
@@ -62,6 +70,7 @@ META_PARENT = b"parent/"
 CLUSTER_VERSION = b"clusterVersion"  # A key in Bucket.CLUSTER, with a value such as "3.5.0".
 DOWNGRADE = b"downgrade"  # A key in Bucket.CLUSTER, whose value is Downgrade.to_json().
 FEATURE_LEVEL = b"twistedkvFeatureLevel"  # A key in Bucket.CLUSTER with a decimal value. etcd ignores it.
+FOR_MEMORY = b"memory"  # The value of an alarm in Bucket.ALARMS whose cause is full memory. etcd reads only the keys.
 
 # etcd server/etcdserver/apply.go: applierV3Corrupt and applierV3Capped
 _REFUSED_WHEN_CORRUPT = ("put", "delete_range", "txn", "compaction", "lease_grant", "lease_revoke")
@@ -71,19 +80,25 @@ _Applied = ApplyResult | Steps[ApplyResult]
 
 
 class Alarms:
-    """The active alarms of each member, from the keys of ``Bucket.ALARMS``."""
+    """The active alarms of each member, from the records of ``Bucket.ALARMS``.
 
-    def __init__(self, records: Iterable[bytes] = ()) -> None:
-        self._raised: dict[tuple[int, int], pb.AlarmMember] = {  # The key is the kind and the member.
-            (alarm.alarm, alarm.memberID): alarm for alarm in map(pb.AlarmMember.FromString, records)
-        }
+    Attributes:
+        for_memory: the members that have raised NOSPACE because their memory is full.
+    """
+
+    def __init__(self, records: Mapping[bytes, bytes] | None = None) -> None:
+        self._raised: dict[tuple[int, int], pb.AlarmMember] = {}  # The key is the kind and the member.
+        self.for_memory: set[int] = set()
+        for key, value in (records or {}).items():
+            alarm = pb.AlarmMember.FromString(key)
+            self.activate(alarm.memberID, alarm.alarm, for_memory=value == FOR_MEMORY)
 
     def __bool__(self) -> bool:
         return bool(self._raised)
 
     def restore(self, other: Alarms) -> None:
         """Take over the alarms of ``other``; do not use ``other`` afterwards."""
-        self._raised = other._raised
+        self._raised, self.for_memory = other._raised, other.for_memory
 
     def listed(self, kind: int = pb.NONE) -> list[pb.AlarmMember]:
         """The active alarms of one kind (NONE: of every kind), sorted by kind and member."""
@@ -93,12 +108,16 @@ class Alarms:
         """Whether any member has raised this kind of alarm."""
         return any(raised == kind for raised, _ in self._raised)
 
-    def activate(self, member: int, kind: pb.AlarmType) -> pb.AlarmMember:
-        """Raise an alarm. Raising it again changes nothing."""
+    def activate(self, member: int, kind: pb.AlarmType, *, for_memory: bool = False) -> pb.AlarmMember:
+        """Raise an alarm. Raising it again changes only its cause."""
+        if kind == pb.NOSPACE:
+            (self.for_memory.add if for_memory else self.for_memory.discard)(member)
         return self._raised.setdefault((kind, member), pb.AlarmMember(memberID=member, alarm=kind))
 
     def deactivate(self, member: int, kind: int) -> pb.AlarmMember | None:
         """Clear an alarm; returns None if it was not active."""
+        if kind == pb.NOSPACE:
+            self.for_memory.discard(member)
         return self._raised.pop((kind, member), None)
 
 
@@ -326,7 +345,7 @@ class Applier:
             or request.HasField("lease_grant")
             or (request.HasField("txn") and txn_cost(Transaction.of(request.txn)))
         ):
-            raise NoSpaceError
+            raise MemoryFullError if self.alarms.for_memory else NoSpaceError
 
     def _txn(self, txn: Transaction) -> Steps[ApplyResult]:
         if txn.has_revision and self.feature_level < RANGES_CHECKED_BY_ALL:
@@ -445,9 +464,10 @@ class Applier:
         return self._result()
 
     def _alarm(self, entry: InternalRaftRequest) -> ApplyResult:
-        return self._result(self._change_alarms(entry.alarm))
+        return self._result(self._change_alarms(entry.alarm, for_memory=entry.for_memory))
 
-    def _change_alarms(self, request: pb.AlarmRequest) -> pb.AlarmResponse:
+    def _change_alarms(self, request: pb.AlarmRequest, *, for_memory: bool) -> pb.AlarmResponse:
+        alarm: pb.AlarmMember | None
         match request.action:
             case pb.AlarmRequest.GET:
                 return pb.AlarmResponse(alarms=self.alarms.listed(request.alarm))
@@ -455,14 +475,16 @@ class Applier:
                 if request.alarm not in pb.AlarmType.values():
                     # etcd 3.5 crashes on an unknown alarm type.
                     raise RPCError(Code.INVALID_ARGUMENT, "etcdserver: unknown alarm type")
-                alarm = None if request.alarm == pb.NONE else self.alarms.activate(request.memberID, request.alarm)
+                if request.alarm == pb.NONE:
+                    return pb.AlarmResponse()
+                alarm = self.alarms.activate(request.memberID, request.alarm, for_memory=for_memory)
             case pb.AlarmRequest.DEACTIVATE:
                 alarm = self.alarms.deactivate(request.memberID, request.alarm)
             case _:
                 raise RPCError(Code.INVALID_ARGUMENT, "etcdserver: unknown alarm action")
         if alarm is None:
             return pb.AlarmResponse()
-        value = b"" if request.action == pb.AlarmRequest.ACTIVATE else None
+        value = (FOR_MEMORY if for_memory else b"") if request.action == pb.AlarmRequest.ACTIVATE else None
         self.store.record(Bucket.ALARMS, alarm.SerializeToString(deterministic=True), value)
         return pb.AlarmResponse(alarms=[alarm])
 

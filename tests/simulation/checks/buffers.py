@@ -5,13 +5,13 @@ from typing import Any, NamedTuple
 
 from tests.simulation.checks.truth import Violation
 from tests.simulation.limits import MESSAGE_BYTES
-from twistedkv.api.rest.watching import polls
 from twistedkv.raft import state as raft
 from twistedkv.raft.log import payload_bytes
 from twistedkv.server.core import proposals, readmemory, writequeues
 from twistedkv.server.member import Member
 from twistedkv.server.persistence import database
 from twistedkv.server.watch import backlog as watch_backlog
+from twistedkv.server.watch import hub
 from twistedkv.state.v2 import history
 
 _ENTRY_BYTES = 4_000  # The size of the largest entry that a simulated client creates.
@@ -62,9 +62,7 @@ def _buffers(process: Any, member: Member) -> Iterator[_Buffer]:
     yield _Buffer("large reads", memory.large.held_bytes, readmemory.LARGE_READS_BYTES + _HEADERS_BYTES)
     yield _Buffer("unread events", member.requests.hub.delivery.backlog.held_bytes, watch_backlog.BACKLOG_BYTES)
 
-    client_ports = process.service.namedServices.get("client-ports")
-    if process.ready and client_ports is not None:
-        yield _Buffer("long polls", client_ports._rest.polls.waiting_bytes, polls.MAX_POLL_BYTES)
+    yield _Buffer("watches and long polls", member.requests.hub.watch_bytes, hub.MAX_WATCH_BYTES)
 
     shipper = process.service.namedServices.get("shipping")
     if shipper is not None:

@@ -10,6 +10,7 @@ the test plays, and :mod:`.wires` connects several stations.
 import errno
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -21,6 +22,7 @@ from zope.interface import implementer
 
 from tests.support.members.workers import InlineWorker
 from twistedkv.config.load import load_config
+from twistedkv.config.memory import UNLIMITED
 from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
@@ -222,6 +224,7 @@ class Station:
         self.wal_worker: InlineWorker = HeldWorker()
         self.worker: InlineWorker = HeldWorker()
         self.value_cache_bytes = 1 << 20
+        self.memory = UNLIMITED
         self.wal_type = WAL
         self.busy_rounds = NO_LIMIT  # see RaftConfig
         self.slicing: dict[str, Any] = {}  # arguments of the Slicer; by default all slices run at once
@@ -235,6 +238,7 @@ class Station:
         config = load_config(
             {"data-dir": str(self.directory), "value-cache-bytes": str(self.value_cache_bytes), **self.options}, {}
         )
+        config = replace(config, memory=self.memory)
         loaded = load_state(self.backend, config)
         if not WAL.exists(self.directory):
             self._create_wal()

@@ -33,6 +33,7 @@ from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.auth.passwords import PasswordHasher
 from twistedkv.server.core.readmemory import ReadMemory
 from twistedkv.server.metrics.metrics import Metrics
+from twistedkv.state.apply import Alarms
 from twistedkv.state.auth.caller import NOBODY
 from twistedkv.state.auth.store import AuthStore
 from twistedkv.state.v2.errors import V2Error
@@ -208,6 +209,7 @@ class InstantLog:
         """The real endpoint for keys, on this log."""
         access = v2_access(self.store, PasswordHasher(Threads(), QUICK), by_certificate=False)
         return KeysEndpoint(
+            alarms=Alarms(),
             access=access,
             cluster_id=0xABCDEF,
             memory=ReadMemory(Clock()),

@@ -276,6 +276,15 @@ class CheckTests(SynchronousTestCase):
         wasteful = member(3, dbSize=3_000_000_000, dbSizeInUse=1_000_000_000)
         self.assertIn("2.0 GB of the 3.0 GB", self.found_one(member(1), member(2), wasteful))
 
+    def test_memory(self) -> None:
+        """Nearly full memory is a warning. Full memory is the only problem, although it shares the database's alarm."""
+        nearly = {"twistedkv_memory_data_bytes": 90.0, "twistedkv_memory_data_room_bytes": 100.0}
+        self.assertRegex(self.found_one(member(1, probe_of(nearly)), member(2), member(3)), "^warning: .*m1 .*90%")
+        full = member(1, probe_of(nearly | {"twistedkv_memory_full": 1.0}))
+        findings = run_checks(ClusterFacts(_NOW, [full], [AlarmMember(memberID=1, alarm=NOSPACE)]))
+        (problem,) = (finding for finding in findings if finding.level is Severity.PROBLEM)
+        self.assertIn("memory", problem.text)
+
     def test_no_second_compaction_is_advised(self) -> None:
         """A compaction at the compact revision would fail."""
         metrics = probe_of({"etcd_debugging_mvcc_compact_revision": 70.0})

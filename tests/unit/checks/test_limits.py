@@ -9,6 +9,8 @@ For the default of a dataclass, name the class and the field. A figure in the te
 
 import re
 from dataclasses import is_dataclass
+from functools import partial
+from itertools import count
 from pkgutil import resolve_name
 from typing import Final
 
@@ -16,9 +18,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 from tests.support.cgroup import FakeCgroup
-from twistedkv.protocols.memory import MAX_REQUEST_MEMORY_BYTES
-from twistedkv.server.persistence.database import BACKLOG_BYTES
-from twistedkv.storage.mvcc.chunks import KEY_BYTES
+from twistedkv.config.memoryaccount import MemoryAccount, Part
+from twistedkv.storage.mvcc.chunks import INDEXED_KEY_BYTES
 
 _PAGE: Final = (ROOT / "docs" / "limits.md").read_text()
 _TABLE: Final = re.compile(r"^\|[^|]*\| Limit \|.*\n((?:\|.*\n)+)", re.MULTILINE)
@@ -57,17 +58,27 @@ class LimitsPageTests(SynchronousTestCase):
         self.assertEqual(wrong, [])
 
     def test_examples_of_memory_limits(self) -> None:
-        """The tables for three memory limits have the sizes that a member calculates."""
-        limits = [FakeCgroup(mib << 20).limit for mib in (256, 512, 2048)]
+        """The table for three memory limits has the sizes that a member calculates."""
+        accounts = [MemoryAccount(FakeCgroup(mib << 20).limit) for mib in (256, 512, 2048)]
+
+        def million_keys(account, *, is_alone):
+            return round(account.data_room_bytes(is_alone=is_alone) / (INDEXED_KEY_BYTES + 50) / 1e6, 1)
+
+        def thousand_watches(account):
+            return next(n for n in count(1) if not account.admits(Part.WATCHES, (n + 1) * 1000 * (1024 + 25)))
+
         rows = {
-            "The room is full at": lambda limit: round(limit.room_bytes / (KEY_BYTES + 50) / 1e6, 1),
-            "Value cache": lambda limit: limit.cache_bytes(0) >> 20,
-            "Pending writes": lambda limit: limit.max_write_bytes >> 20,
-            "Open requests": lambda limit: limit.scaled(MAX_REQUEST_MEMORY_BYTES) >> 20,
-            "Changes not yet in the database": lambda limit: limit.scaled(BACKLOG_BYTES) >> 20,
-            "Previous values": lambda limit: limit.max_read_bytes >> 20,
+            "Millions of keys": partial(million_keys, is_alone=True),
+            "In a cluster": partial(million_keys, is_alone=False),
+            "Thousands of watches": thousand_watches,
+            "Value cache": lambda account: account.limit.cache_bytes(0) >> 20,
+            "Previous values": lambda account: account.limit.max_read_bytes >> 20,
         }
-        lines = _PAGE.split("### Memory limits")[1].replace(",", "").splitlines()
+        lines = _PAGE.split("### Memory limits")[1].splitlines()
         for name, size_under in rows.items():
             row = next(line for line in lines if line.startswith(f"| {name}"))
-            self.assertEqual([float(cell) for cell in row.split("|")[2:5]], [size_under(each) for each in limits], name)
+            self.assertEqual(
+                [float(cell.replace(",", "")) for cell in row.split("|")[2:5]],
+                [size_under(each) for each in accounts],
+                name,
+            )

@@ -104,7 +104,7 @@ class LimitTests(FilesCase):
     def test_soft_limits_only_size_the_cache(self):
         def refusing(limit):
             shares = limit.room_bytes, limit.max_log_bytes, limit.max_read_bytes, limit.scaled(MIB)
-            return shares, limit.free_bytes(), limit.has_room(800 * MIB), limit.admits_writes(200 * MIB)
+            return shares, limit.free_bytes(), limit.has_room(800 * MIB)
 
         for group, hard_file, soft_file, line in (
             ("0::/", "memory.max", "memory.high", ""),

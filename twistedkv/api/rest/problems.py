@@ -134,6 +134,10 @@ _EXPLANATIONS: Final[Mapping[type[KVError], tuple[ProblemKind, str]]] = {
         "The database has reached its quota, or the disk is full. Make room as tkv doctor advises. If there is an "
         "alarm, then run tkv alarm disarm.",
     ),
+    errors.MemoryFullError: (
+        ProblemKind.NO_SPACE,
+        "The memory of a member is full. Delete keys, or raise its memory limit; tkv doctor names the member.",
+    ),
     errors.TooManyRequestsError: (
         ProblemKind.TOO_MANY_REQUESTS,
         "The member has too many requests. Try again in a moment.",

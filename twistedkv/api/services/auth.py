@@ -15,7 +15,7 @@ from typing import Final, Protocol
 from google.protobuf.message import Message
 from twisted.internet.defer import Deferred
 
-from twistedkv.errors import AuthFailedError, AuthNotEnabledError, Code, NoPasswordError, RPCError
+from twistedkv.errors import AuthFailedError, AuthNotEnabledError, Code, MemoryFullError, NoPasswordError, RPCError
 from twistedkv.pb import methods as api
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.raft_internal_pb2 import InternalAuthenticateRequest, InternalRaftRequest
@@ -31,6 +31,13 @@ _CHANGES: Final = (
     *(api.AUTH_ENABLE, api.AUTH_DISABLE),
     *(api.USER_ADD, api.USER_CHANGE_PASSWORD, api.USER_GRANT_ROLE, api.USER_REVOKE_ROLE),
     *(api.ROLE_ADD, api.ROLE_DELETE, api.ROLE_GRANT_PERMISSION, api.ROLE_REVOKE_PERMISSION),
+)
+# The alarm NOSPACE does not stop these when they are applied, because it does not in etcd.
+_GROWING: Final = (
+    pb.AuthUserAddRequest,
+    pb.AuthUserGrantRoleRequest,
+    pb.AuthRoleAddRequest,
+    pb.AuthRoleGrantPermissionRequest,
 )
 _QUERIES: Final = (api.AUTH_STATUS, api.USER_LIST, api.ROLE_LIST, api.USER_GET, api.ROLE_GET)
 # The names of the fields in InternalRaftRequest, by the type of the request that they hold.
@@ -72,6 +79,8 @@ class AuthService:
 
     async def _change(self, call: Call) -> bytes:
         request = call.method.request.FromString(call.message)
+        if self.applier.alarms.for_memory and isinstance(request, _GROWING):
+            raise MemoryFullError
         if isinstance(request, pb.AuthUserChangePasswordRequest):
             await self.until_readable()
             self.applier.checks.entry(_entry(request, call.caller))

@@ -26,6 +26,7 @@ from twistedkv.state.auth.store import AuthStore
 # refused watch without a pause, so the member delays the other refusals.
 PROMPT_REFUSALS: Final = 10
 HELD_S: Final = 1.0  # A delayed request waits this long, and is then checked again.
+REQUESTS_PER_TURN: Final = 200  # One read from a socket can have thousands of requests, of 20 µs each.
 
 
 @dataclass(eq=False)
@@ -55,6 +56,7 @@ class WatchService:
         clock = self.hub.reactor
         # The timer of a delayed request. Later requests wait, too, because clients match responses by their order.
         held: IDelayedCall | None = None
+        requests = 0
 
         def create(request: WatchCreateRequest) -> None:
             nonlocal held
@@ -76,7 +78,13 @@ class WatchService:
             stream.create(request, denial or self._excess(call, count))
             resume()
 
+        def next_turn() -> None:
+            nonlocal held
+            held = None
+            resume()
+
         def on_message(message: bytes) -> None:
+            nonlocal held, requests
             try:
                 request = WatchRequest.FromString(message)
                 match request.WhichOneof("request_union"):
@@ -89,6 +97,9 @@ class WatchService:
             except BaseException:
                 close()  # The exception ends the call, but on_cancel is not called.
                 raise
+            requests += 1
+            if held is None and requests % REQUESTS_PER_TURN == 0:
+                held = clock.callLater(0, next_turn)
             if held is not None or not call.writable:
                 call.pause()  # Accept no more requests until the client has its responses.
 

@@ -25,7 +25,7 @@ from twistedkv.api.v2.interfaces import V2Request, json_fields, refusal
 from twistedkv.api.v2.json import KEYS_PREFIX, event_json, listing_json, without_value
 from twistedkv.api.v2.parameters import NAMES, KeyRequest, expiration_ns, parse_key_request
 from twistedkv.api.v2.watch import KeyWatch
-from twistedkv.errors import KVError
+from twistedkv.errors import KVError, MemoryFullError
 from twistedkv.gocompat.forms import FormError, FormReader
 from twistedkv.pb.encode import prefixed
 from twistedkv.pb.etcdserver_pb2 import Request
@@ -49,6 +49,7 @@ from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.readmemory import ReadMemory, ReadReservation
 from twistedkv.server.core.reads import ReadIndexQueue
+from twistedkv.state.apply import Alarms
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import V2Action, V2Event
 from twistedkv.state.v2.requests import ValueSet
@@ -74,6 +75,7 @@ class KeysEndpoint:
     """Answers the requests to ``/v2/keys``."""
 
     access: V2AccessControl
+    alarms: Alarms
     cluster_id: int
     memory: ReadMemory
     node: RaftNode
@@ -116,7 +118,9 @@ class KeysEndpoint:
         """Answer a request that is allowed; see :meth:`serve`."""
         if key_request.method not in READS:
             write = _Write(self, respond, key_request.no_value, grant, self.store.index, peer)
-            self.proposer.propose_v2(self._proposal(key_request), write)
+            path = None if key_request.method == "POST" else key_request.path
+            if key_request.method == "DELETE" or self._has_room(path, key_request.value, write):
+                self.proposer.propose_v2(self._proposal(key_request), write)
             return write.cancel
         if key_request.quorum and key_request.method == "GET":
             read = partial(self._read_later, key_request, grant, respond, peer, writer)
@@ -132,8 +136,24 @@ class KeysEndpoint:
     ) -> Callable[[], None]:
         """Set the value of a key; see :meth:`serve`. ``fields`` is the change as an encoded ``Request`` without id."""
         write = _Write(self, respond, False, grant, self.store.index, peer)
-        self.proposer.propose_v2(fields, write, decoded=change)
+        if not self.alarms.for_memory or self._has_room(change.path, change.value, write):
+            self.proposer.propose_v2(fields, write, decoded=change)
         return write.cancel
+
+    def _has_room(self, path: str | None, value: str, write: _Write) -> bool:
+        """Fail a write that would add to the tree while a member's memory is full. A TTL can still be renewed.
+
+        The alarm does not stop v2 entries when they are applied, because it does not in etcd.
+
+        Args:
+            path: None for a key whose name is generated.
+        """
+        if self.alarms.for_memory:
+            node = None if path is None else self.store.node(path)
+            if node is None or len(value) > len(node.value or ""):
+                write.fail(MemoryFullError())
+                return False
+        return True
 
     def written(self, respond: Respond, event: V2Event, *, no_value: bool, is_revoked: bool) -> None:
         """Send the response to a write.

@@ -178,6 +178,7 @@ def v2_site(
     access = V2AccessControl(store, passwords, member.config.client_cert_auth, root)
     keys = KeysEndpoint(
         access=access,
+        alarms=member.state.applier.alarms,
         cluster_id=cluster.cluster_id,
         memory=requests.read_memory,
         node=node,

@@ -74,7 +74,9 @@ class ClientPortsService(Service):
         self._end_sessions: Callable[[], None] = lambda: None  # Ends the console's sessions, which sample the members.
         self._stop_jobs: Callable[[], None] = lambda: None  # Stops the console's jobs.
         self._threads = low_priority_threads()
-        self._passwords = PasswordHasher(partial(platform.in_thread, pool=self._threads), config.bcrypt_cost)
+        self._passwords = PasswordHasher(
+            partial(platform.in_thread, pool=self._threads), config.bcrypt_cost, member.host.memory
+        )
         self._access = AccessControl(
             applier=member.state.applier,
             when_applied=member.requests.apply_wait.when_applied,

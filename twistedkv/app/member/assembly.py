@@ -36,7 +36,7 @@ from twistedkv.app.pki.renewal import CertificatesService
 from twistedkv.app.platform import Platform
 from twistedkv.app.repair.state import RepairTracker
 from twistedkv.app.tree import OrderedMultiService
-from twistedkv.config.memoryaccount import MemoryAccount
+from twistedkv.config.memoryaccount import MemoryAccount, Part
 from twistedkv.config.options import EXTENSIVE, Config
 from twistedkv.protocols.peer.peers import Peers
 from twistedkv.protocols.peer.receiver import PeerReceiver
@@ -165,7 +165,9 @@ class _Assembly:
     def load_key_files(self) -> None:
         """Check the key files before the bootstrap, because the next start would ignore the cluster options."""
         config, platform = self._config, self._platform
-        self._tokens = open_tokens(config.auth_token, config.auth_token_ttl_s, platform.monotonic_s, platform.wall_s)
+        self._tokens = open_tokens(
+            config.auth_token, config.auth_token_ttl_s, platform.monotonic_s, platform.wall_s, self._memory
+        )
         self._peer_server_tls, self._peer_client_tls = _peer_contexts(config, self._reactor)
         for context in self._tls_contexts():
             if context is not self._client_tls or any(url.secure for url in config.all_client_urls):
@@ -348,6 +350,7 @@ class _Assembly:
     def _add_audit_log(self) -> tuple[AuditRecorder, FindAuthors]:
         config, wall_s = self._config, self._platform.wall_s
         audit_log = AuditLogService(config.audit_log, self._platform.new_worker("audit"), self._reactor)
+        self._memory.add(Part.WRITES, lambda: audit_log.unwritten_bytes)
         self._tree.add("audit-log", audit_log)
         self._metrics.include(audit_log)
         audit = AuditRecorder(self._metrics, self._member.state.applier, audit_log.write, wall_s)

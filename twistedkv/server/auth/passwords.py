@@ -35,6 +35,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from twisted.python.threadpool import ThreadPool
 
+from twistedkv.config.memoryaccount import MemoryAccount, Part
 from twistedkv.errors import Code, RPCError, TooManyRequestsError
 from twistedkv.protocols.limitlog import caused_by
 from twistedkv.scheduling.deferreds import DeferredGroup
@@ -85,7 +86,14 @@ class PasswordHasher:
         cost: bcrypt cost of new hashes: the binary logarithm of the number of rounds.
     """
 
-    def __init__(self, in_thread: Callable[[Callable[[], Any]], Deferred[Any]], cost: int = COST) -> None:
+    def __init__(
+        self,
+        in_thread: Callable[[Callable[[], Any]], Deferred[Any]],
+        cost: int = COST,
+        memory: MemoryAccount | None = None,
+    ) -> None:
+        self._memory = memory or MemoryAccount()
+        self._memory.add(Part.REQUESTS, lambda: self.waiting_bytes)
         self._in_thread = in_thread
         self._cost = cost
         self.waiting_bytes = 0  # The memory of the callers that wait for a check.
@@ -120,7 +128,8 @@ class PasswordHasher:
             return True
         is_running = digest in self._callers  # Another connection has started the same check.
         caller_bytes = _CALLER_BYTES + _COPIES * (len(user) + len(password))
-        if self.waiting_bytes + caller_bytes > MAX_WAITING_BYTES or (self._is_queue_full and not is_running):
+        limit_bytes = self._memory.allowance(MAX_WAITING_BYTES, self.waiting_bytes)
+        if self.waiting_bytes + caller_bytes > limit_bytes or (self._is_queue_full and not is_running):
             return fail(caused_by("password_checks", TooManyRequestsError()))
         self.waiting_bytes += caller_bytes
         answer = self._callers.setdefault(digest, DeferredGroup()).add()

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+from twistedkv.config.memoryaccount import MemoryAccount, Part
 from twistedkv.errors import Code, RPCError
 from twistedkv.files.home import expand_home
 from twistedkv.gocompat.durations import parse_duration_s
@@ -27,8 +28,9 @@ from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import Caller
 
 DEFAULT_TTL_S: Final = 300.0
-MAX_TOKENS: Final = 250_000  # The maximum number of simple tokens. Each takes about 300 bytes.
+MAX_TOKENS: Final = 250_000  # The maximum number of simple tokens. A memory limit lowers it.
 
+_TOKEN_BYTES: Final = 300
 _LETTERS: Final = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 _PREFIX_LETTERS: Final = 16
 _JWT_METHODS: Final = (*(f"{kind}{bits}" for kind in ("HS", "RS", "PS", "ES") for bits in (256, 384, 512)), "EdDSA")
@@ -84,8 +86,12 @@ class SimpleTokens:
         ttl_s: time from the last use of a token until it expires.
     """
 
-    def __init__(self, seconds: Callable[[], float], ttl_s: float = DEFAULT_TTL_S) -> None:
+    def __init__(
+        self, seconds: Callable[[], float], ttl_s: float = DEFAULT_TTL_S, memory: MemoryAccount | None = None
+    ) -> None:
         self._seconds = seconds
+        self._memory = memory or MemoryAccount()
+        self._memory.add(Part.CACHE, lambda: _TOKEN_BYTES * len(self._logins))
         self._ttl_s = ttl_s
         self._logins: OrderedDict[str, _Login] = OrderedDict()  # The logins by token, least recently used first.
 
@@ -129,7 +135,7 @@ class SimpleTokens:
     def _drop_unused(self, now_s: float) -> None:
         while self._logins:
             oldest = next(iter(self._logins.values()))
-            if len(self._logins) <= MAX_TOKENS and now_s - oldest.used_s <= self._ttl_s:
+            if len(self._logins) <= self._memory.limit.scaled(MAX_TOKENS) and now_s - oldest.used_s <= self._ttl_s:
                 return
             self._logins.popitem(last=False)
 
@@ -203,7 +209,13 @@ def _index_of(token: str) -> int:
     return int(index) + 1 if dot and index.isdecimal() and len(index) < 20 else 0
 
 
-def open_tokens(option: str, ttl_s: float, seconds: Callable[[], float], wall_s: Callable[[], float]) -> TokenProvider:
+def open_tokens(
+    option: str,
+    ttl_s: float,
+    seconds: Callable[[], float],
+    wall_s: Callable[[], float],
+    memory: MemoryAccount | None = None,
+) -> TokenProvider:
     """Create the kind of tokens that ``--auth-token`` selects.
 
     Args:
@@ -217,7 +229,7 @@ def open_tokens(option: str, ttl_s: float, seconds: Callable[[], float], wall_s:
     """
     kind, *parts = option.split(",")
     if kind in ("", "simple"):
-        return SimpleTokens(seconds, ttl_s)
+        return SimpleTokens(seconds, ttl_s, memory)
     if kind != "jwt":
         raise TokenOptionError(f"--auth-token: {kind!r} is neither simple nor jwt")
     settings = dict(part.partition("=")[::2] for part in parts)

@@ -18,7 +18,6 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.errors import (
     ConnectionLostTimeoutError,
     KVError,
@@ -97,7 +96,6 @@ class ProposalQueue:
     wake: Callable[[], None]
     v2_refusal: Callable[[], KVError | None]
     can_bind: Callable[[], bool]
-    memory: MemoryLimit = UNLIMITED
 
     def __post_init__(self) -> None:
         self._has_v2 = False  # Whether _pending contains v2 requests.
@@ -162,11 +160,7 @@ class ProposalQueue:
             waiter.fail(NotLeaderError())
             return 0
         # The leader's own requests are few and small. If clients could crowd them out, no lease would expire.
-        if not leading and (
-            self.pending_bytes > MAX_PENDING_BYTES
-            or self.waiters.size_bytes > MAX_WAITING_BYTES
-            or not self.memory.admits_writes(self.waiters.size_bytes)
-        ):
+        if not leading and (self.pending_bytes > MAX_PENDING_BYTES or self.waiters.size_bytes > MAX_WAITING_BYTES):
             waiter.fail(caused_by("pending_writes", TooManyRequestsError()))
             return 0
         return self.new_id()
@@ -391,7 +385,7 @@ class Proposer:
         decoded: PutRequest | Transaction | None = None,
     ) -> None:
         """Propose a request, in its client's turn; see :meth:`ProposalQueue.add`."""
-        if len(body) > _LARGE_BYTES and self.proposals.memory.is_limited:
+        if len(body) > _LARGE_BYTES and self.write_queues.memory.limit.is_limited:
             decoded = None  # Under a memory limit, decoding it again is better than keeping more copies of its values.
         # The first parts of both conditions save several calls for most requests.
         queues, is_behind = self.write_queues, self.raft_log.committed - self.applier.applied_index > _MAX_UNAPPLIED

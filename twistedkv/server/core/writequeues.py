@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-from twistedkv.config.memory import UNLIMITED, MemoryLimit
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.errors import Code, RequestTimeoutError, RPCError, StoppedError, TooManyRequestsError
 from twistedkv.protocols.limitlog import caused_by
 from twistedkv.scheduling.fairness import MEMBER, Client, ContentionDetector
@@ -71,15 +71,28 @@ class WriteQueues:
     applied_index: Callable[[], int]
     clock: IReactorTime
     timeout_s: float
-    memory: MemoryLimit = UNLIMITED
+    memory: MemoryAccount = field(default_factory=MemoryAccount)
 
     def __post_init__(self) -> None:
         self.held_bytes = 0
         self._queues: dict[Client, _Queue] = {}
         self._timer: IDelayedCall | None = None
         self._is_advancing = False
-        self._limit_bytes = min(LOG_BYTES, self.memory.max_write_bytes)
         self._applied = (-1, 0.0)  # The applied index, and when it was first seen.
+        self.resize()
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of the queued and the proposed writes, without their calls and their entries."""
+        return self.held_bytes + self.waiters.size_bytes
+
+    def resize(self) -> None:
+        """Follow the account. Small keys take several times the size of their write, so the log gets little of it."""
+        self._limit_bytes, self._max_bytes = LOG_BYTES, self.memory.room_bytes
+        if (limit := self.memory.limit.hard).is_limited:
+            room_bytes = self.memory_bytes + self.memory.free_bytes
+            self._limit_bytes = min(LOG_BYTES, limit.max_write_bytes, max(room_bytes // 8, SHARED_LOG_BYTES))
+            self._max_bytes = max(room_bytes // 2, limit.max_write_bytes)
 
     def takes(self, waiter: Waiter[Any]) -> bool:
         """Whether the write of this waiter has to go through :meth:`add`. A member's own writes never do."""
@@ -95,9 +108,7 @@ class WriteQueues:
         queue.writes.append(write)
         self._count(queue, write.held_bytes)
         self._advance(queue)
-        while self.held_bytes > MAX_HELD_BYTES or (
-            self.held_bytes and not self.memory.admits_writes(self.held_bytes + self.waiters.size_bytes)
-        ):
+        while self.held_bytes > MAX_HELD_BYTES or (self.held_bytes and self.memory_bytes > self._max_bytes):
             longest = max(self._queues.values(), key=lambda queue: queue.held_bytes)
             self._refuse(longest, longest.writes.pop(), caused_by("pending_writes", TooManyRequestsError()))
 
@@ -158,7 +169,8 @@ class WriteQueues:
 
     def _has_turn(self, queue: _Queue) -> bool:
         is_small = queue.proposed_bytes + queue.writes[0].size_bytes <= SMALL_BYTES
-        if self._is_full() and (not is_small or self.is_far_behind()):
+        may_pass = is_small and self.waiters.size_bytes <= 2 * self._limit_bytes  # There may be thousands of clients.
+        if self._is_full() and (not may_pass or self.is_far_behind()):
             return False
         if is_small or not self.contention.is_shared:
             return True

@@ -308,7 +308,7 @@ class EtcdFile:
                 match bucket:
                     case Bucket.ALARMS:
                         alarm = _parsed(name, key, AlarmMember.FromString, key)
-                        yield bucket, alarm.SerializeToString(deterministic=True), b""
+                        yield bucket, alarm.SerializeToString(deterministic=True), bytes(value)
                         continue
                     case Bucket.LEASES:
                         lease = _parsed(name, key, Lease.FromString, value)

@@ -6,7 +6,7 @@ The write is rejected only afterwards, so a client that sees the error also find
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -15,9 +15,10 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.errors import NoSpaceError
+from twistedkv.errors import MemoryFullError, NoSpaceError
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.waiters import Waiter
+from twistedkv.state.apply import Alarms
 from twistedkv.storage.backend import Size
 
 REFRESH_S = 1.0
@@ -37,6 +38,7 @@ class DatabaseQuota:
         limit_bytes: the quota; unlimited if 0 or less.
         backlog_bytes: returns the size of the changes that are not in the database yet.
         exempt_bytes: returns the size of what does not count, because no command deletes it: the v2 store's events.
+        alarms: while a member's memory is full, writes are refused here, so that they do not fill the log.
     """
 
     limit_bytes: int
@@ -45,6 +47,7 @@ class DatabaseQuota:
     exempt_bytes: Callable[[], int]
     raise_alarm: Callable[[], Deferred[Any]]
     clock: IReactorTime
+    alarms: Alarms = field(default_factory=Alarms)
 
     def __post_init__(self) -> None:
         self.size = Size(0, 0)  # The size at the last measurement.
@@ -75,6 +78,9 @@ class DatabaseQuota:
 
     def admits(self, cost_bytes: int, write: Waiter[Any]) -> bool:
         """Whether a write of about ``cost_bytes`` fits. If not, ``write`` fails after the alarm was raised."""
+        if self.alarms.for_memory:
+            write.fail(MemoryFullError())
+            return False
         if self.limit_bytes <= 0 or self.estimated_bytes + cost_bytes < self.limit_bytes:
             return True
         self.last_refused_bytes = cost_bytes

@@ -8,13 +8,13 @@ WAL also keeps the entries since the snapshot before the last one, or after a re
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 
-from twistedkv.config.memory import UNLIMITED, MemoryLimit
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.errors import MustStopError, StoppedError
 from twistedkv.raft.log import RaftLog, payload_bytes
 from twistedkv.raft.messages import Entry, SnapshotMeta
@@ -68,13 +68,13 @@ class WALCompactor:
     database_bytes: Callable[[], int]
     slicer: Slicer
     keep_previous: bool = False
-    memory: MemoryLimit = UNLIMITED
+    memory: MemoryAccount = field(default_factory=MemoryAccount)
 
     def __post_init__(self) -> None:
         wal = self.writer.wal
-        local_bytes = min(self.memory.scaled(WAL_BYTES), int(WAL_BYTES * wal.scale))
+        local_bytes = min(self.memory.limit.scaled(WAL_BYTES), int(WAL_BYTES * wal.scale))
         self._wal_bytes = REMOTE_WAL_BYTES if wal.is_remote else local_bytes
-        self._trim_bytes = self.memory.scaled(CATCH_UP_BYTES)
+        self._trim_bytes = self.memory.limit.scaled(CATCH_UP_BYTES)
         # At the start, the log in memory has the same entries as the WAL.
         entries = self.raft_log.slice(self.raft_log.compacted + 1, self.raft_log.last_index)
         self._holds: list[LogHold] = []
@@ -172,9 +172,8 @@ class WALCompactor:
             self.slicer.run(self._drop()).addErrback(lambda failure: failure.trap(StoppedError))
 
     def _may_keep_after(self, index: int) -> bool:
-        return self.raft_log.bytes_after(index) <= min(
-            max(HELD_BYTES, self.database_bytes()), self.memory.max_log_bytes
-        )
+        room_bytes = self.memory.share(self.memory.limit.max_log_bytes, self.raft_log.size_bytes)
+        return self.raft_log.bytes_after(index) <= min(max(HELD_BYTES, self.database_bytes()), room_bytes)
 
     def _end_large_holds(self) -> None:
         for hold in list(self._holds):

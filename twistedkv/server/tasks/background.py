@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred, succeed
 
+from twistedkv.config.memoryaccount import Part
 from twistedkv.config.options import CompactionMode, Config
 from twistedkv.protocols.peer.identity import LEASES_INTERNAL_PATH, LEASES_PATH
 from twistedkv.scheduling.periodic import PeriodicCall, PeriodicTask
@@ -28,7 +29,7 @@ from twistedkv.server.tasks.autocompaction import PeriodicCompaction, RevisionCo
 from twistedkv.server.tasks.clusterversion import ClusterVersion, DowngradeGuard, propose_level
 from twistedkv.server.tasks.corruption import HASHKV_PATH, CompactionHashCheck, CorruptionCheck, answer_hash, hash_at
 from twistedkv.server.tasks.encryption import COMMAND_S, FILE_S, KeyChanger
-from twistedkv.server.tasks.keymemory import KeyMemoryCheck
+from twistedkv.server.tasks.memory import MemoryCheck
 from twistedkv.server.tasks.publish import publish
 from twistedkv.server.tasks.revisiontimes import TimeCorrection
 from twistedkv.server.tasks.scrub import DatabaseScrubber
@@ -107,8 +108,7 @@ class BackgroundTasks(MultiService):
         self._add("recent-latency", PeriodicCall(clock, MARK_S, member.host.metrics.mark))
         self._add("scrub", DatabaseScrubber(state.database, clock))
         self._add("time-correction", TimeCorrection(state.database, clock))
-        if config.memory:
-            self._add("key-memory", KeyMemoryCheck(config, applier.store, clock))
+        self._add("memory", MemoryCheck(member))
         retention = config.auto_compaction_retention
         if retention:
             kind = RevisionCompaction if config.auto_compaction_mode is CompactionMode.REVISION else PeriodicCompaction
@@ -171,6 +171,7 @@ def data_tasks(
     if config.backup_dir:
         backup = _auto_backup(member, new_store(config), new_worker("backup"))
         shipping = _shipper(member, new_store(config), new_worker("shipping"), check_snapshot=backup.check_changes)
+        member.host.memory.add(Part.WRITES, lambda: shipping.backlog.size_bytes)
         trust = _trust_backup(member, new_store(config), new_worker("trust"))
     backend = member.state.database.backend
     if isinstance(backend, EncryptedBackend):

@@ -8,6 +8,7 @@ from prometheus_client.registry import Collector
 
 import twistedkv
 from twistedkv.config.gates import GATES
+from twistedkv.config.memoryaccount import DATA, Part
 from twistedkv.pb.rpc_pb2 import AlarmType
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
@@ -84,6 +85,7 @@ class MemberMetrics(Collector):
         ):
             yield single(name, "counter", text, value)
         yield from self._threshold_metrics()
+        yield from self._memory_metrics()
         build = {"version": twistedkv.__version__, "python": platform.python_version()}
         yield single("twistedkv_build_info", "gauge", "Versions of twistedkv and Python.", 1, build)
         cluster_version = applier.cluster_version.rpartition(".")[0]
@@ -115,6 +117,22 @@ class MemberMetrics(Collector):
         for reason, count in reconfiguration.not_promoted.items():
             failures.add_sample(failures.name, {"Reason": reason}, count)
         yield failures
+
+    def _memory_metrics(self) -> Iterator[Metric]:
+        member, memory = self._member, self._member.host.memory
+        used = Metric("twistedkv_memory_used_bytes", "Estimated memory that clients use, by part.", "gauge")
+        for part in Part:
+            used.add_sample(used.name, {"part": part.value}, memory.used_bytes(part))
+        yield used
+        is_limited = memory.limit.hard.is_limited
+        is_full = member.cluster.member_id in member.state.applier.alarms.for_memory
+        for name, text, value in (
+            ("room_bytes", "Memory for all parts; 0 without a memory limit.", memory.room_bytes * is_limited),
+            ("data_bytes", "Memory of keys, v2 nodes, leases and users.", memory.used_bytes(*DATA)),
+            ("data_room_bytes", "Memory for those; 0 without a memory limit.", member.data_room_bytes * is_limited),
+            ("full", "1 while this member's full memory stops the growth of the cluster's data.", is_full),
+        ):
+            yield single(f"twistedkv_memory_{name}", "gauge", text, value)
 
     def _threshold_metrics(self) -> Iterator[Metric]:
         metrics, percent = self._member.host.metrics, self._member.config.auto_compaction_threshold

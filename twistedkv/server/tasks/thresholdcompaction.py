@@ -174,7 +174,8 @@ class ThresholdCompaction(PeriodicTask):
         A member knows only its own room. So one that has none raises its own alarm while the others wait.
         """
         cluster, quota, now_s = self._member.cluster, self._quota, self._clock.seconds()
-        raised = {alarm.memberID for alarm in self._member.state.applier.alarms.listed(NOSPACE)}
+        alarms = self._member.state.applier.alarms
+        raised = {alarm.memberID for alarm in alarms.listed(NOSPACE)} - alarms.for_memory
         former = raised - {0, *cluster.membership.members}  # Only an operator raises an alarm without a member.
         self._former_since_s = min(self._former_since_s, now_s) if former else inf
         if not raised or not quota.size.total:

@@ -8,7 +8,7 @@ ended. Their clients lose nothing: they watch again from the last revision that 
 from collections import Counter
 from collections.abc import Iterable
 
-from twistedkv.config.memory import UNLIMITED, MemoryLimit
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.protocols.rpc import Call
 from twistedkv.state.watch.events import EncodedResponse
 
@@ -18,13 +18,13 @@ BACKLOG_BYTES = 512 << 20  # The limit for unread events. Beyond it, the stream 
 class WatchBacklog:
     """The responses that full streams hold. A response counts once, however many streams hold it."""
 
-    def __init__(self, memory: MemoryLimit = UNLIMITED) -> None:
+    def __init__(self, memory: MemoryAccount) -> None:
         self._memory = memory
         # The responses of each stream, in the order in which the streams became full.
         self._responses: dict[Call, dict[EncodedResponse, None]] = {}
         self._stream_bytes: dict[Call, int] = {}
         self._holders = Counter[EncodedResponse]()
-        self._total_bytes = 0
+        self.total_bytes = 0
 
     @property
     def held_bytes(self) -> int:
@@ -32,7 +32,7 @@ class WatchBacklog:
 
         The largest stream does not count, because a revision may have any size.
         """
-        return self._total_bytes - max(self._stream_bytes.values(), default=0)
+        return self.total_bytes - max(self._stream_bytes.values(), default=0)
 
     def add(self, call: Call, responses: Iterable[EncodedResponse]) -> None:
         """Record that a stream holds these responses until its client reads. This may end any stream, even this one."""
@@ -47,10 +47,10 @@ class WatchBacklog:
             size_bytes += response.size
             self._holders[response] += 1
             if self._holders[response] == 1:
-                self._total_bytes += response.size
+                self.total_bytes += response.size
         self._stream_bytes[call] = size_bytes
-        limit_bytes = self._memory.scaled(BACKLOG_BYTES)
-        while self._total_bytes > limit_bytes and self.held_bytes > limit_bytes:
+        limit_bytes = self._memory.allowance(BACKLOG_BYTES, self.total_bytes)
+        while self.total_bytes > limit_bytes and self.held_bytes > limit_bytes:
             self._abandon(next(iter(self._responses)))
 
     def discard(self, call: Call) -> None:
@@ -60,7 +60,7 @@ class WatchBacklog:
             self._holders[response] -= 1
             if not self._holders[response]:
                 del self._holders[response]
-                self._total_bytes -= response.size
+                self.total_bytes -= response.size
 
     def _abandon(self, call: Call) -> None:
         call.peer.report("unread_events", "ended a watch stream", "too many events are waiting for clients")

@@ -208,7 +208,7 @@ class CatchUpGroup:
         feed, compacted = self._feed, batch.compacted
         if not self._from_memory:
             yield from release(batch.change_sets, self._budget)
-        if feed.delivery.memory.hard.is_limited:
+        if feed.delivery.memory.limit.hard.is_limited:
             yield from self._refuse_too_large(first, found)
         if lacking := [events for events in found.values() if events.lacks_previous]:
             self._let_go()  # Synced watches never wait for the database.
@@ -233,7 +233,7 @@ class CatchUpGroup:
 
         A batch has whole revisions, and one revision can delete more values than the memory holds.
         """
-        limit = self._feed.delivery.memory
+        limit = self._feed.delivery.memory.limit
         room_bytes, taken_bytes = limit.max_read_bytes, 0
         for group, events in [(group, events) for group, events in found.items() if events.lacks_previous]:
             size_bytes = copied_bytes = 0

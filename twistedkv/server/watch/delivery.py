@@ -2,13 +2,13 @@
 
 from bisect import bisect_left
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from time import monotonic
 from typing import Any
 
 from twisted.python.failure import Failure
 
-from twistedkv.config.memory import UNLIMITED, MemoryLimit
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.scheduling.fairness import Client
 from twistedkv.scheduling.slices import Steps
 from twistedkv.scheduling.turns import Slicer
@@ -38,7 +38,7 @@ class EventDelivery:
     term: Callable[[], int]
     slicer: Slicer
     halt: Callable[[Failure], None]
-    memory: MemoryLimit = UNLIMITED
+    memory: MemoryAccount = field(default_factory=MemoryAccount)
 
     def __post_init__(self) -> None:
         self.budget = SliceBudget(self.slicer.size)

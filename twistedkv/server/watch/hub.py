@@ -13,6 +13,7 @@ from random import Random
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
+from twistedkv.config.memoryaccount import Part
 from twistedkv.errors import CompactedError
 from twistedkv.scheduling.fairness import MEMBER, Client
 from twistedkv.scheduling.slices import Steps, at_once
@@ -27,6 +28,7 @@ from twistedkv.storage.mvcc.store import KeyChange, Store
 
 # The time between notices to watches that asked for them (etcd server/etcdserver/api/v3rpc/watch.go).
 PROGRESS_INTERVAL_S = 600.0
+MAX_WATCH_BYTES = 1 << 30  # The limit for all watches and long polls of a member. It is enough for about a million.
 MAX_SHARED_WATCHES = 250  # A client with more watches leaves the shared feed, and returns when it has half as many.
 MAX_SEPARATE_FEEDS = 8  # Each feed matches every change, so further clients with many watches share one more feed.
 
@@ -64,7 +66,7 @@ class WatchHub:
 
     def __post_init__(self) -> None:
         self.watchers = 0  # The number of watches of clients.
-        self.watch_bytes = 0  # The approximate memory of these watches.
+        self.watch_bytes = 0  # The approximate memory of these watches, and of long polls.
         self.streams = 0
         self.subscriptions = FeedSubscriptions(self.store)
         self._history = HistoryReader(self.database, self.delivery.budget)
@@ -137,6 +139,12 @@ class WatchHub:
         return self.reactor.callLater(self.progress_interval_s * (1 + self.random.random() / 10), notify)
 
     # --- watches come and go -----------------------------------------------------------------------
+
+    def has_room(self, size_bytes: int) -> bool:
+        """Whether a new watch or long poll of this size may be added to ``watch_bytes``."""
+        return self.watch_bytes + size_bytes <= MAX_WATCH_BYTES and self.delivery.memory.admits(
+            Part.WATCHES, size_bytes
+        )
 
     def observe(
         self,

@@ -22,8 +22,6 @@ from twistedkv.state.watch.events import EncodedResponse, EventList, WatchOption
 from twistedkv.state.watch.groups import Watch
 from twistedkv.storage.backend import FROM_KEY
 
-MAX_WATCH_BYTES = 1 << 30  # The memory limit for all watches of a member. It is enough for about a million.
-
 _WATCH_BYTES = 1024  # The approximate memory of a watch without its keys.
 _NO_ID = -1  # The id in responses that belong to no watch.
 _CONTROL_ITEMS = 5  # Ending a watch or sending a notice counts as this many items of a slice.
@@ -134,8 +132,8 @@ class WatchStream:
             refusal = "mvcc: watcher range is empty"
         elif watch_id and watch_id in self._watches:
             refusal = "mvcc: duplicate watch ID provided on the WatchStream"
-        elif hub.watch_bytes + _size_of(key, range_end) > MAX_WATCH_BYTES:
-            refusal = "twistedkv: this member has too many watches"
+        elif not hub.has_room(_size_of(key, range_end)):
+            refusal = "twistedkv: this member has too many watches for its memory"
             self._peer.report("watches", REFUSED, refusal)
         if refusal:
             self._send(WatchResponse(watch_id=_NO_ID, created=True, canceled=True, cancel_reason=refusal), revision)

@@ -57,6 +57,7 @@ class V2Hub:
         self.history = history or V2History()
         self.count = 0  # The number of watchers.
         self.watcher_bytes = 0  # The approximate memory of all watchers.
+        self.has_room: Callable[[int], bool] = lambda size_bytes: True  # Whether the member has this much memory.
         self.requests = 0  # The number of calls of watch().
         self._watchers: dict[str, dict[V2Watcher, None]] = {}  # The watchers by path, in order of registration.
         self.postponed: deque[Iterator[None]] = deque()  # Each step of these iterators notifies one watcher.
@@ -102,7 +103,7 @@ class V2Hub:
         if event is not None and not stream:
             listener.happened(event)
             return None
-        if self.watcher_bytes + _watcher_bytes(path) > MAX_WATCHER_BYTES:
+        if self.watcher_bytes + _watcher_bytes(path) > MAX_WATCHER_BYTES or not self.has_room(_watcher_bytes(path)):
             raise V2Error(V2Code.RAFT_INTERNAL, "twistedkv: this member has too many watchers", index)
         watcher = V2Watcher(path, recursive, stream, since, listener)
         self._watchers.setdefault(path, {})[watcher] = None

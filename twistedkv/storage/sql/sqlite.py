@@ -36,6 +36,7 @@ from sqlalchemy.exc import DatabaseError, OperationalError, SQLAlchemyError
 from sqlalchemy.types import TypeEngine
 from twisted.logger import Logger
 
+from twistedkv.config.memory import read_memory_limit
 from twistedkv.files.private import keep_private, opener
 from twistedkv.storage.backend import (
     BackendError,
@@ -55,7 +56,7 @@ from twistedkv.storage.sql.views.sqlite import SQLiteExpressions
 from twistedkv.storage.volumes import log_scale, space_text, volume_bytes
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
 
-CACHE_KIB = 16 * 1024
+CACHE_KIB = 16 * 1024  # The cache takes at most a 64th of a memory limit.
 # A checkpoint is due when the -wal file is larger than this. A sync of the Raft log on the same disk waits for a
 # checkpoint's syncs, so each checkpoint should be short.
 CHECKPOINT_BYTES = 4 * 1024 * 1024
@@ -199,7 +200,7 @@ class SQLite(SeekingDialect):
         for pragma in (
             "synchronous = NORMAL",
             "fullfsync = ON",  # Only macOS needs this to flush the drive's cache.
-            f"cache_size = -{CACHE_KIB}",
+            f"cache_size = -{min(CACHE_KIB, read_memory_limit().size_bytes >> 16)}",
             "secure_delete = OFF",  # Some builds overwrite deleted data, which doubles the writes of a compaction.
             "wal_autocheckpoint = 0",
             # With this limit, the -wal file is larger only while a checkpoint is due.

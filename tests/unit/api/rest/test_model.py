@@ -213,7 +213,7 @@ class Run:
             each.connection.close()
         pairs = self.member.answer("Range", pb.RangeRequest(key=b"\0", range_end=b"\0")).kvs
         self.equal(list(pairs), self.pairs(Subject(b"", True)))
-        self.equal(self.member.rest.polls.waiting_bytes, 0)
+        self.equal(self.member.hub.watch_bytes, 0)
 
     # --- the model -----------------------------------------------------------------------------------
 

@@ -6,6 +6,7 @@ from tests.support.members.services import ME
 from twistedkv.api.rest.watching import polls
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.server.core import readmemory
+from twistedkv.server.watch import hub
 
 ABSENT = '"0"'
 
@@ -18,7 +19,7 @@ class PollTests(RestCase):
         return connection
 
     def assert_nothing_waits(self) -> None:
-        self.assertEqual((self.member.rest.polls.waiting_bytes, self.member.store.subscriber), (0, None))
+        self.assertEqual((self.member.hub.watch_bytes, self.member.store.subscriber), (0, None))
 
     def test_key(self) -> None:
         """A poll sees the creation, a change and the deletion of its key, and nothing else."""
@@ -155,7 +156,7 @@ class PollTests(RestCase):
     def test_limit(self) -> None:
         """A client that disconnects frees its place."""
         waiting = self.poll("/kv/a")
-        self.patch(polls, "MAX_POLL_BYTES", self.member.rest.polls.waiting_bytes)
+        self.patch(hub, "MAX_WATCH_BYTES", self.member.hub.watch_bytes)
         self.assert_problem(self.get("/kv/b?wait=9", f"If-None-Match: {ABSENT}"), 429, "too-many-requests")
         waiting.close()
         self.assert_nothing_waits()

@@ -5,7 +5,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.watchworld import WatchWorld
 from tests.support.protocols.calls import RecordedCall
-from twistedkv.api.services.watch import WatchService
+from twistedkv.api.services.watch import REQUESTS_PER_TURN, WatchService
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.rpc_pb2 import (
     WatchCancelRequest,
@@ -14,7 +14,7 @@ from twistedkv.pb.rpc_pb2 import (
     WatchRequest,
     WatchResponse,
 )
-from twistedkv.server.watch import outbox, stream
+from twistedkv.server.watch import hub, outbox
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.state.auth.store import AuthStore
 
@@ -58,7 +58,7 @@ class WatchServiceTests(SynchronousTestCase):
 
     def test_too_many_watches(self) -> None:
         """The watches of all streams count with their keys. A cancelled watch or a closed stream makes room."""
-        self.patch(stream, "MAX_WATCH_BYTES", 25_000)
+        self.patch(hub, "MAX_WATCH_BYTES", 25_000)
         create = WatchRequest(create_request=WatchCreateRequest(key=bytes(10_000)))
         first, second = self.call(), self.call()
         for call in (first, first, second):
@@ -69,6 +69,23 @@ class WatchServiceTests(SynchronousTestCase):
         first.leave()
         second.leave()
         self.assertEqual(self.member.hub.watch_bytes, 0)
+
+    def test_watches_follow_the_account(self) -> None:
+        memory = self.member.hub.delivery.memory
+        self.patch(memory, "admits", lambda part, size_bytes: self.member.hub.watch_bytes + size_bytes < 25_000)
+        call = self.call()
+        for _ in range(3):
+            self.ask(call, WatchRequest(create_request=WatchCreateRequest(key=bytes(10_000))))
+        self.assertEqual([response.canceled for response in self.read(call)], [False, False, True])
+
+    def test_many_requests_take_several_turns(self) -> None:
+        call = self.call()
+        for _ in range(REQUESTS_PER_TURN):
+            self.assertFalse(call.paused)
+            self.ask(call, WatchRequest(cancel_request=WatchCancelRequest(watch_id=7)))
+        self.assertTrue(call.paused)
+        self.member.hub.reactor.advance(0)
+        self.assertFalse(call.paused)
 
     def test_requests_reach_the_stream(self) -> None:
         """Create, progress and cancel requests work; an empty request is ignored."""

@@ -6,8 +6,9 @@ from tests.support.members.repair import SHORT_LOG, Machine, RepairCase
 from tests.support.selection import slow
 from twistedkv.app.service import explain
 from twistedkv.config.memory import BASE_BYTES, REQUEST_BYTES, MemoryLimit
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.errors import MustStopError
-from twistedkv.server.tasks.keymemory import KeyMemoryCheck
+from twistedkv.server.tasks.memory import MemoryCheck
 
 LIMIT_BYTES = 200 << 20
 LOW_LIMIT_BYTES = 160 << 20  # A single WAL segment of the full size exceeds its share of this limit.
@@ -63,26 +64,24 @@ class MemoryLimitTests(RepairCase):
         self.assert_whole()
 
     def test_cache_makes_room_for_keys(self) -> None:
-        """A running member gives its cache the same size as a start with the same keys does."""
         (machine,) = self.cluster(1, {}, in_memory=False)
-        store = machine.member.state.applier.store
-        expected = (LIMIT_BYTES - BASE_BYTES - REQUEST_BYTES - sum(100 + len(key) for key in store.index)) // 4
-        KeyMemoryCheck(replace(machine.config, memory=MemoryLimit(LIMIT_BYTES)), store, self.reactor).check()
-        self.assertAlmostEqual(store.index.limit_bytes, expected, places=-2)
+        key_bytes = machine.member.state.applier.store.index.key_memory_bytes
+        expected = (LIMIT_BYTES - BASE_BYTES - REQUEST_BYTES - key_bytes) // 4
         self.stop(machine)
         self.start(machine)
         self.assert_whole()
         self.assertAlmostEqual(machine.member.state.applier.store.index.limit_bytes, expected, places=-2)
 
     def test_warning(self) -> None:
-        """A running member warns once if its keys fill their room, and not before."""
+        """A running member warns once if its data nearly fill their room, and not before."""
         (machine,) = self.cluster(1, {})
+        memory = machine.member.host.memory
         for limit_bytes, warnings in ((LIMIT_BYTES, 0), (100, 1)):
-            config = replace(machine.config, memory=MemoryLimit(limit_bytes))
-            task = KeyMemoryCheck(config, machine.member.state.applier.store, self.reactor)
+            vars(memory).update(vars(MemoryAccount(MemoryLimit(limit_bytes))), _sizes=memory._sizes)
+            task = MemoryCheck(machine.member)
             self.logged.clear()
-            task.check()
-            task.check()
+            task.tick()
+            task.tick()
             self.assertEqual(len(self.logged), warnings)
 
     def test_memory_error_names_the_option(self) -> None:

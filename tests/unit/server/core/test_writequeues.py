@@ -4,6 +4,7 @@ from tests.support.members.membercase import MemberCase
 from tests.support.members.station import RecordedResult
 from tests.support.protocols.calls import RecordedCall
 from twistedkv.config.memory import MemoryLimit
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.errors import RequestTimeoutError, StoppedError, TooManyRequestsError
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.methods import PUT
@@ -103,23 +104,34 @@ class WriteQueuesTests(MemberCase):
         self.assertEqual([each.error for each in others], [None] * 5)
         self.assertEqual(self.proposer.write_queues.held_bytes, 0)
 
+    def limit_memory(self, limit_bytes, *, free_bytes):
+        queues = self.proposer.write_queues
+        queues.memory = MemoryAccount(MemoryLimit(limit_bytes))
+        queues.memory.room_bytes = free_bytes
+        queues.resize()
+
     def test_queued_and_proposed_writes_share_a_sixteenth_of_the_memory_limit(self):
-        self.patch(MemoryLimit, "free_bytes", lambda _: 0)
-        self.proposer.write_queues.memory = MemoryLimit(16 * 20 * LARGE)
+        self.limit_memory(16 * 20 * LARGE, free_bytes=0)
         self.share()
         noisy = [self.put("noisy", LARGE) for _ in range(30)]
         self.settle()
         self.assertEqual([result.error is None for result in noisy], [True] * 19 + [False] * 11)
 
     def test_writes_exceed_their_share_while_memory_is_free(self):
-        self.patch(MemoryLimit, "free_bytes", lambda _: 120 * LARGE)
-        self.proposer.write_queues.memory = self.proposer.proposals.memory = MemoryLimit(16 * 10 * LARGE)
+        self.limit_memory(16 * 10 * LARGE, free_bytes=120 * LARGE)
         alone = [self.put("noisy", LARGE) for _ in range(30)]
         self.settle()
         self.share()
         queued = [self.put("noisy", LARGE) for _ in range(30)]
         self.settle()
         self.assertEqual([result.error for result in alone + queued], [None] * 60)
+
+    def test_small_writes_of_many_clients_wait_for_a_full_log(self):
+        self.limit_memory(16 * 100_000, free_bytes=1 << 30)
+        self.station.slow_disk()
+        for client in range(50):
+            self.put(str(client), 50_000)
+        self.assertLess(self.member.requests.waiters.size_bytes, 300_000)
 
     def test_the_line_empties_when_the_others_have_left(self):
         self.station.slow_disk()

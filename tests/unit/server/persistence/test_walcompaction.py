@@ -9,6 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.members.station import FaultyDisk, HeldWorker
 from tests.support.protocols.fakes import slicer_on
 from twistedkv.config.memory import MemoryLimit
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import ConfState, Entry, HardState, Ready, Snapshot, SnapshotMeta
 from twistedkv.scheduling.slices import SliceSize
@@ -171,7 +172,7 @@ class WALCompactorTests(SynchronousTestCase):
 
     def test_a_hold_fits_the_memory_limit(self) -> None:
         """A hold keeps at most a quarter of the memory limit, however large the database is."""
-        self.compactor.memory, self.database_bytes = MemoryLimit(40_000), 1 << 30
+        self.compactor.memory, self.database_bytes = MemoryAccount(MemoryLimit(40_000)), 1 << 30
         self.compactor.hold()
         self.apply(100, 1000)
         self.assertLessEqual(self.log.size_bytes, 12_000)

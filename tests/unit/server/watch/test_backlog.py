@@ -64,7 +64,7 @@ class MemoryLimitTests(WatchCase):
     def setUp(self) -> None:
         super().setUp()
         limit = MemoryLimit(20 * len(VALUE))
-        self.member.hub.delivery.memory = self.member.member.requests.read_memory.limit = limit
+        self.member.hub.delivery.memory.limit = self.member.member.requests.read_memory.limit = limit
         for key in (b"a", b"b", b"c"):
             self.put(key)
         self.member.store.index.limit_bytes = 0

@@ -32,7 +32,6 @@ from twistedkv.scheduling.slices import Steps, in_slices
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.watch.hub import InternalWatch, WatchHub
 
-MAX_POLL_BYTES: Final = 256 << 20  # The memory limit for all waiting polls of a member. It is enough for about 75,000.
 # A client may have this many polls in the shared queue. Its further polls go into a queue of its own.
 MAX_SHARED_POLLS: Final = 50
 
@@ -114,9 +113,6 @@ class LongPolls:
 
     Args:
         leaderless_s: when the member has had no leader for this long, the polls end. It may be missing changes.
-
-    Attributes:
-        waiting_bytes: the estimated memory of all waiting polls, at most :data:`MAX_POLL_BYTES`.
     """
 
     hub: WatchHub
@@ -128,7 +124,6 @@ class LongPolls:
     count_watches: Callable[[], WatchCount]
 
     def __post_init__(self) -> None:
-        self.waiting_bytes = 0
         # The groups whose watch has not fired, by request and queue.
         self._groups: dict[tuple[RestRequest, Client], _Group] = {}
         self._counts = Counter[Client]()  # The number of waiting polls of each client.
@@ -245,7 +240,7 @@ class LongPolls:
             raise StoppedError
         if poll.auth_changes != self._auth_changes or poll.resource.current_tag(request) != representation.tag:
             return False
-        if self.waiting_bytes + _size_of(poll) > MAX_POLL_BYTES:
+        if not self.hub.has_room(_size_of(poll)):
             poll.exchange.peer.report("long_polls", REFUSED, "this member has too many long polls")
             raise ProblemError(
                 ProblemKind.TOO_MANY_REQUESTS, "This member has too many long polls. Ask another member."
@@ -253,7 +248,7 @@ class LongPolls:
         poll.count.check(poll.exchange.user)
         poll.count.add(1)
         poll.exchange.stay_logged_in()
-        self.waiting_bytes += _size_of(poll)
+        self.hub.watch_bytes += _size_of(poll)
         poll.client = client = poll.exchange.client
         self._counts[client] += 1
         poll.queue = queue = client if self._counts[client] > MAX_SHARED_POLLS else _SHARED_CLIENT
@@ -275,7 +270,7 @@ class LongPolls:
             return
         poll.exchange.on_cancel = None
         poll.count.add(-1)
-        self.waiting_bytes -= _size_of(poll)
+        self.hub.watch_bytes -= _size_of(poll)
         self._counts[poll.client] -= 1
         if not self._counts[poll.client]:
             del self._counts[poll.client]

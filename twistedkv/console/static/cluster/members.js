@@ -14,18 +14,26 @@ function roleOf(member) {
   return member.isLeader ? "leader" : "follower";
 }
 
+/** @param {{used: number, room: number, label: string, noun: string}} properties */
+function Usage({ used, room, label, noun }) {
+  const share = used / room;
+  return html`<meter min="0" max="1" high="0.8" value=${share} aria-label=${label}>${share}</meter>
+    <span class="muted">${Math.round(share * 100)} % of the ${sizeLabel(room)} ${noun}</span>`;
+}
+
 /** @param {{member: server.Status}} properties */
 function Space({ member }) {
   const { size, used, quota, quotaUsed } = member;
-  const share = quota > 0 ? quotaUsed / quota : 0;
   return html`
     ${sizeLabel(size)}${size > used && html` <span class="muted">(${sizeLabel(used)} in use)</span>`}
-    ${
-      quota > 0 &&
-      html`<meter min="0" max="1" high="0.8" value=${share} aria-label="Quota usage">${share}</meter>
-        <span class="muted">${Math.round(share * 100)} % of the ${sizeLabel(quota)} quota</span>`
-    }
+    ${quota > 0 && html`<${Usage} used=${quotaUsed} room=${quota} label="Quota usage" noun="quota" />`}
   `;
+}
+
+/** @param {{used: number, room: number}} properties */
+function Memory({ used, room }) {
+  return html`<dt>Memory</dt>
+    <dd>${sizeLabel(used)} <${Usage} used=${used} room=${room} label="Memory usage" noun="for data" /></dd>`;
 }
 
 /** @param {{end: number}} properties seconds since 1970 */
@@ -57,6 +65,7 @@ export function Member({ member, cluster, rights }) {
         html`
           <dt>Version</dt><dd>${member.release}</dd>
           <dt>Database</dt><dd>${member.database && `${member.database}, `}<${Space} member=${member} /></dd>
+          ${member.memory.room > 0 && html`<${Memory} ...${member.memory} />`}
           <dt>Raft index</dt>
           <dd>${numberLabel(member.index)} <span class="muted">(${lag}, term ${member.term})</span></dd>
           ${member.certificateEnd && html`<dt>Certificate</dt><dd><${Certificate} end=${member.certificateEnd} /></dd>`}

@@ -163,8 +163,8 @@ export async function saveSnapshot() {
 export async function disarm({ member, alarm }, name) {
   /** @type {Record<string, string | undefined>} */
   const advice = {
-    NOSPACE: `Writes will be accepted again. If the database is still full, the alarm recurs; tkv doctor shows
-      whether it is, and how to make room.`,
+    NOSPACE: `Writes will be accepted again. If the database or the memory is still full, the alarm recurs; tkv
+      doctor shows whether it is, and how to make room.`,
     CORRUPT: `The cluster will accept requests again, although the members' data may differ. Run tkv doctor first: the
       corrupt member may be another one.`,
   };

@@ -259,6 +259,7 @@ declare namespace server {
     used: number;
     quota: number;
     quotaUsed: number;
+    memory: { used: number; room: number };
     term: number;
     index: number;
     lag: number;

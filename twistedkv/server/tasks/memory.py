@@ -1,0 +1,89 @@
+"""Acts on the account of a member's memory: resizes caches and queues, and raises and clears the alarm."""
+
+from typing import Final
+
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from twistedkv.config.memory import mib_text
+from twistedkv.config.memoryaccount import DATA, NEARLY_FULL, Part
+from twistedkv.errors import KVError, MustStopError
+from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
+from twistedkv.pb.rpc_pb2 import NOSPACE, AlarmRequest
+from twistedkv.scheduling.periodic import PeriodicTask
+from twistedkv.server.member import Member
+from twistedkv.server.snapshot.load import LOADING_BYTES
+
+CHECK_S: Final = 0.05  # Data can grow by some megabytes in this time.
+UNLIMITED_CHECK_S: Final = 1.0  # Without a limit, there are only alarms to clear.
+_CLEARED_BELOW: Final = 0.95  # The alarm is cleared when the data takes less than this share of its room.
+
+_log = Logger()
+
+
+class MemoryCheck(PeriodicTask):
+    """Stops the growth of the cluster's data while this member is full.
+
+    A replica raises no alarm, because it must not stop the cluster. It stops itself before its memory runs out.
+    """
+
+    expected_errors = (KVError,)
+
+    def __init__(self, member: Member) -> None:
+        super().__init__(member.reactor, CHECK_S if member.config.memory else UNLIMITED_CHECK_S)
+        self._member = member
+        self._memory = member.host.memory
+        self._applier = member.state.applier
+        self._data_bytes = self._memory.used_bytes(*DATA)
+        self._share = 0.0  # The share of their room that the data take.
+        self._has_warned = False
+
+    def tick(self) -> None:
+        """Let the value cache and the write queues follow the account."""
+        member, memory, index = self._member, self._memory, self._applier.store.index
+        if not memory.limit.is_limited:
+            return
+        index.limit_bytes = member.config.cache_bytes_beside(memory.used_bytes() - memory.used_bytes(Part.CACHE))
+        if index.resident_bytes > index.limit_bytes:
+            index.evict()
+        member.requests.proposer.write_queues.resize()
+        before_bytes, self._data_bytes = self._data_bytes, memory.used_bytes(*DATA)
+        room_bytes = member.data_room_bytes
+        self._share = self._data_bytes / max(room_bytes, 1)
+        if self._share > NEARLY_FULL and not self._has_warned:
+            _log.warn(
+                "more data will soon not fit in memory: keys, leases and users take {size}, and {limit} leaves them "
+                "{room}; raise the limit, or delete keys",
+                size=mib_text(self._data_bytes),
+                limit=str(memory.limit.hard),
+                room=mib_text(room_bytes),
+            )
+        self._has_warned = self._share > NEARLY_FULL * (_CLEARED_BELOW if self._has_warned else 1)
+        growth_bytes = self._data_bytes - before_bytes
+        is_far_beyond = growth_bytes > 0 and self._data_bytes > memory.room_bytes * 7 // 8
+        if is_far_beyond and memory.limit.free_bytes() < LOADING_BYTES + growth_bytes:
+            text = f"the cluster's data has outgrown {memory.limit.hard}; give this member as much as the others"
+            member.lifecycle.halt(Failure(MustStopError(text)))
+
+    async def check(self) -> None:
+        """Raise or clear this member's alarm, and clear those of former members."""
+        member, raised = self._member, self._applier.alarms.for_memory
+        me = member.cluster.member_id
+        if not member.leader:
+            return
+        if self._share >= 1 and me not in raised and not member.config.replica:
+            await self._propose(AlarmRequest.ACTIVATE, me)
+            _log.error("the memory is full, so the cluster rejects new data; `tkv doctor` says how to make room")
+        elif me in raised and self._share < _CLEARED_BELOW:
+            await self._propose(AlarmRequest.DEACTIVATE, me)
+            _log.info("cleared the NOSPACE alarm, because the memory has room again")
+        elif raised and member.is_leader:
+            for former in sorted(raised - self._applier.membership.members.keys()):
+                await self._propose(AlarmRequest.DEACTIVATE, former)
+
+    def report(self, error: BaseException) -> None:
+        _log.warn("cannot change the alarm for full memory, will retry: {error}", error=error)
+
+    async def _propose(self, action: AlarmRequest.AlarmAction, member_id: int) -> None:
+        alarm = AlarmRequest(action=action, memberID=member_id, alarm=NOSPACE)
+        await self._member.requests.proposer.propose_request(InternalRaftRequest(alarm=alarm, for_memory=True))
