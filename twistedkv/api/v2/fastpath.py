@@ -16,6 +16,7 @@ from twistedkv.protocols.http import RequestHandler, ResponseWriter, field_of
 from twistedkv.protocols.rpc import CallPeer
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.requests import ValueSet
+from twistedkv.state.v2.tree import SHORT_PATH
 
 
 def handler_for(
@@ -32,7 +33,7 @@ def handler_for(
             return _Reads(keys, parse(method, path, query, fields, b""), guest_grant(method, path), fallback)
         except FormError, V2Error:
             return fallback
-    if method == "PUT" and not query and field_of(fields, "content-type") == FORM_TYPE:
+    if method == "PUT" and not query and field_of(fields, "content-type") == FORM_TYPE and len(path) <= SHORT_PATH:
         stored = stored_path(path)
         return _Sets(keys, stored, start_of_request(method, stored), guest_grant(method, path), fallback)
     return fallback

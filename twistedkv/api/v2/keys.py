@@ -117,6 +117,8 @@ class KeysEndpoint:
     ) -> Callable[[], None] | None:
         """Answer a request that is allowed; see :meth:`serve`."""
         if key_request.method not in READS:
+            if key_request.method != "DELETE":
+                self.store.check_new_key(key_request.path, unique=key_request.method == "POST")
             write = _Write(self, respond, key_request.no_value, grant, self.store.index, peer)
             path = None if key_request.method == "POST" else key_request.path
             if key_request.method == "DELETE" or self._has_room(path, key_request.value, write):

@@ -15,7 +15,7 @@ as up to 3.4; and every refused request counts as a failure, while etcd counts s
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import wraps
-from itertools import islice, takewhile
+from itertools import accumulate, islice, takewhile
 from operator import attrgetter
 from typing import Concatenate, Final
 
@@ -29,6 +29,10 @@ from twistedkv.state.v2.watch import V2Hub
 
 CLUSTER: Final = "/0"  # The cluster's own nodes, such as its members.
 KEYS: Final = "/1"  # The clients' keys.
+MAX_DEPTH: Final = 128  # The most segments in a client's new key.
+# The maximum length of the paths of all directories above a new key together. Each directory holds its whole path.
+MAX_PARENTS_BYTES: Final = 128 << 10
+SHORT_PATH: Final = 2 * MAX_DEPTH  # A path with at most this many characters is within both limits.
 _READ_ONLY: Final = frozenset(("/", CLUSTER, KEYS))
 type _Change[**P] = Callable[Concatenate[V2Store, P], V2Event]
 # A new node that would expire before this time, 2000-01-01, is permanent.
@@ -170,6 +174,20 @@ class V2Store:
         counters.counts["getsSuccess"] += 1
         counters.recursive_gets_succeeded += recursive
         return node
+
+    def check_new_key(self, path: str, *, unique: bool = False) -> None:
+        """Raise V2Error if a write would create a key that is too deep. See :meth:`create` for ``unique``.
+
+        Call this before proposing. Log entries are never refused for this, because other members may accept them.
+        """
+        if len(path) <= SHORT_PATH or (not unique and self.node(_clean(path)) is not None):
+            return
+        parents = _clean(path).encode("utf-8", "surrogateescape").split(b"/")[2 : None if unique else -1]
+        if len(parents) >= MAX_DEPTH:
+            raise V2Error(V2Code.INVALID_FIELD, f"a key can have at most {MAX_DEPTH} segments")
+        if sum(accumulate(len(name) + 1 for name in parents)) > MAX_PARENTS_BYTES:
+            cause = f"the paths of a key's directories can have at most {MAX_PARENTS_BYTES} bytes together"
+            raise V2Error(V2Code.INVALID_FIELD, cause)
 
     def open_listing(self, top: V2Node) -> V2Listing:
         """A listing that shows ``top`` as it is now, whatever changes until it is closed."""

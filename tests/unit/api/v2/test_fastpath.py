@@ -10,9 +10,10 @@ from tests.support.protocols.httpfakes import PEER, RecordingWriter
 from twistedkv.api.v2.fastpath import _Reads, _Sets
 from twistedkv.gocompat.forms import FORM_TYPE
 from twistedkv.protocols.http import RequestHandler
+from twistedkv.state.v2.tree import MAX_DEPTH
 
 METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE", "PATCH")
-PATHS = ("", "/", "/a", "/a/", "/d/k", "/d", "/é", "/_hidden")
+PATHS = ("", "/", "/a", "/a/", "/d/k", "/d", "/é", "/_hidden", "/e" * (MAX_DEPTH + 1))
 READING = ("recursive=true", "sorted=true&recursive=true", "quorum=true", "wait=true", "wait=true&waitIndex=1")
 OTHERS = ("waitIndex=x", "dir=true", "dir=maybe", "value=q", "prevExist=true", "ttl=5", "%zz", "a;b")
 QUERIES = ("", "", "", *READING, *OTHERS)

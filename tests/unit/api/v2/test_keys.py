@@ -14,6 +14,7 @@ from twistedkv.api.v2.parameters import expiration_ns
 from twistedkv.api.v2.site import V2Site
 from twistedkv.protocols.http import NO_FIELDS, CompleteResponse
 from twistedkv.state.v2.history import CAPACITY
+from twistedkv.state.v2.tree import MAX_DEPTH
 
 
 class AnswerTests(KeysCase):
@@ -56,6 +57,20 @@ class AnswerTests(KeysCase):
         self.assertIn(b'"key":"/d/\\ufffd","value":"\\ufffd\\ufffd"', self.answer("GET", "/d/\udcff").body)
         self.assertEqual(self.body("GET", "/")["node"]["nodes"][0]["key"], "/d")
         self.assertEqual(self.body("GET", "")["node"]["nodes"][0]["key"], "/d")
+
+    def test_a_key_that_is_too_deep_is_refused_without_a_proposal(self) -> None:
+        deepest = "/d" * MAX_DEPTH
+        for method, key in (("PUT", f"{deepest}/k"), ("POST", deepest), ("PUT", "/" + "n" * 10_000 + "/d" * 20)):
+            self.assertEqual(json.loads(self.answer(method, key, "value=1").body)["errorCode"], 209)
+        self.assertEqual(self.member.take_v2_requests(), [])
+        for method, key in (("PUT", deepest), ("POST", deepest[2:]), ("PUT", "/e" * 100 + "/" + "n" * 10_000)):
+            self.assertEqual(self.answer(method, key, "value=1").status, 201)
+
+    def test_a_stored_key_that_is_too_deep_can_be_used(self) -> None:
+        key = "/d" * (MAX_DEPTH + 1)
+        self.member.applier.v2.set(f"/1{key}", False, "1")
+        for method in ("PUT", "GET", "DELETE"):
+            self.assertEqual(self.answer(method, key, "value=2").status, 200)
 
     def test_methods_that_are_none_are_refused(self) -> None:
         """Unknown methods get status 405, even if the request is invalid otherwise. They are case-sensitive."""
