@@ -1,10 +1,12 @@
 """A copy of all keys with a prefix, which follows every change."""
 
 import asyncio
+import sys
 from collections import deque
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from dataclasses import replace
 from inspect import iscoroutine
+from itertools import chain, repeat
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -117,11 +119,11 @@ class Mirror(BaseMirror, Mapping[Any, bytes]):
     def _apply(self, events: list[Event]) -> None:
         """Make the changes of one revision in one step, because another thread may be reading."""
         changes = [replace(change, previous=self._values.get(change.key)) for change in map(change_of, events)]
+        put = {change.key: change.value for change in changes if change.value is not None}
         deleted = [change.key for change in changes if change.value is None]
-        values = self._values.copy() if deleted and len(changes) > 1 else self._values
-        values.update({change.key: change.value for change in changes if change.value is not None})
-        for key in deleted:
-            values.pop(key, None)
+        values = self._values if sys._is_gil_enabled() or len(changes) == 1 else self._values.copy()
+        # One call that runs no Python code keeps the interpreter lock. Unlike another lock, that is safe in a fork.
+        deque(chain(map(values.update, [put]), map(values.pop, deleted, repeat(None))), maxlen=0)
         self._values, self.revision = values, changes[0].revision
         self._report(self._process(changes))
 
