@@ -9,7 +9,7 @@ Sources: etcd ``server/auth/store.go``, ``range_perm_cache.go``.
 import base64
 import binascii
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from copy import copy
 from functools import lru_cache, singledispatchmethod
 from operator import attrgetter
@@ -78,6 +78,8 @@ class AuthStore:
         permissions: returns a caller's permissions while authentication is enabled. Raises UserEmptyError or
             OldAuthRevisionError if the caller is not valid.
         on_changed: each is called after a change of users, roles, or ``enabled``.
+        affected_users: during those calls, the names of the users who were added or deleted. After a snapshot or a
+            change of ``enabled``, these are all former and current users.
         on_password_changed: each is called with the name of a user whose earlier logins no longer count.
     """
 
@@ -90,6 +92,7 @@ class AuthStore:
     ) -> None:
         self.on_changed: list[Callable[[], None]] = []
         self.on_password_changed: list[Callable[[str], None]] = []
+        self.affected_users: Collection[str] = ()
         self._record = record
         settings = settings or {}
         self.enabled = settings.get(ENABLED) == b"\1"
@@ -118,11 +121,12 @@ class AuthStore:
             later = other.find(name)
             if later is None or later.password != user.password:
                 self._end_logins(name)
+        affected_users = self._users.keys() | other._users.keys()
         self.enabled, self.revision = other.enabled, other.revision
         self._users, self._roles = other._users, other._roles
         self._holders, self._stored_bytes = other._holders, other._stored_bytes
         self._clear_cache()
-        self._report_change()
+        self._report_change(affected_users)
 
     def find(self, name: str) -> User | None:
         """The user with this name."""
@@ -246,7 +250,7 @@ class AuthStore:
         options = request.options if request.HasField("options") else UserAddOptions()
         password = b"" if options.no_password else _password_of(request)
         self._put_user(User(name=request.name.encode(), password=password, options=options))
-        self._commit()
+        self._commit(request.name)
 
     @apply.register
     def _delete_user(self, request: pb.AuthUserDeleteRequest) -> None:
@@ -254,7 +258,7 @@ class AuthStore:
         self._replace_user(request.name, None)
         self._record(Bucket.AUTH_USERS, request.name.encode(), None)
         self._end_logins(request.name)
-        self._commit()
+        self._commit(request.name)
 
     @apply.register
     def _change_password(self, request: pb.AuthUserChangePasswordRequest) -> None:
@@ -399,9 +403,11 @@ class AuthStore:
             self._roles[name] = encoded
             self._stored_bytes += _ROLE_BYTES + len(name.encode()) + len(encoded)
 
-    def _report_change(self) -> None:
+    def _report_change(self, affected_users: Collection[str]) -> None:
+        self.affected_users = affected_users
         for changed in list(self.on_changed):
             changed()
+        self.affected_users = ()
 
     def _end_logins(self, name: str) -> None:
         """Invalidate a user's logins.
@@ -414,13 +420,13 @@ class AuthStore:
     def _set_enabled(self, enabled: bool) -> None:
         self.enabled = enabled
         self._record(Bucket.AUTH, ENABLED, bytes([enabled]))
-        self._report_change()
+        self._report_change(self._users)
 
-    def _commit(self) -> None:
+    def _commit(self, *affected_users: str) -> None:
         self.revision += 1
         self._record(Bucket.AUTH, REVISION, self.revision.to_bytes(8, "big"))
         self._clear_cache()
-        self._report_change()
+        self._report_change(affected_users)
 
 
 def _user_bytes(user: User) -> int:

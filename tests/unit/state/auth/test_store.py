@@ -67,6 +67,15 @@ class AuthStoreTests(SynchronousTestCase):
             restored.apply(pb.AuthUserDeleteRequest(name=name))
         self.assertEqual(restored.memory_bytes, 0)
 
+    def test_a_change_names_the_users_who_may_have_gained_or_lost_access(self):
+        self.with_users()
+        affected = []
+        self.store.on_changed.append(lambda: affected.append(set(self.store.affected_users)))
+        self.apply(pb.AuthUserAddRequest(name="bob"), pb.AuthRoleAddRequest(name="s"))
+        self.apply(pb.AuthUserDeleteRequest(name="bob"), pb.AuthEnableRequest())
+        self.store.restore(AuthStore(self.record, users={b"eve": b""}))
+        self.assertEqual(affected, [{"bob"}, set(), {"bob"}, {"root", "alice"}, {"root", "alice", "eve"}])
+
     def test_the_cached_permissions_are_limited(self):
         large = Permission(key=bytes(1 << 20))
         self.apply(pb.AuthRoleAddRequest(name="all"), pb.AuthRoleGrantPermissionRequest(name="all", perm=large))
