@@ -166,8 +166,10 @@ def nested(listed: Iterable[tuple[int, NodeView]]) -> NodeView:
 
 def text_bytes(text: str) -> int:
     """The memory for the characters of a string, which take 1, 2 or 4 bytes each."""
-    # A copy is measured, because the size of a string grows if Python caches its UTF-8.
-    return len(text) if text.isascii() else getsizeof(text + " ") - getsizeof(" ")
+    if text.isascii():
+        return len(text)
+    # Encoding JSON makes such a string keep its UTF-8, too. A copy is measured, so that the result stays the same.
+    return getsizeof(text + " ") - getsizeof(" ") + len(text.encode("utf-8", "replace"))
 
 
 def _path_bytes(node: V2Node) -> bytes:

@@ -58,18 +58,21 @@ def load_or_create(
     index: bytes | None,
     membership: Membership,
     cluster_version: str,
+    *,
+    consume: bool = False,
 ) -> V2Store:
     """Load the store from a database. An older database has none; then create a store with the cluster's own nodes.
 
     Args:
         nodes, events: the records of ``Bucket.DIRECTORY`` and ``Bucket.DIRECTORY_EVENTS``.
         index: the record ``directory_index`` of ``Bucket.META``; None if there is none.
+        consume: empty these two dictionaries while loading, so that the data is not in memory twice.
 
     Raises:
         ValueError: the records are corrupt; the message has one line.
     """
     if index is not None:
-        return load_store(nodes, events, _decimal(index))
+        return load_store(nodes, events, _decimal(index), consume=consume)
     if nodes or events:
         raise ValueError("the v2 store has nodes but no index")
     store = V2Store(V2Hub())
@@ -77,14 +80,19 @@ def load_or_create(
     return store
 
 
-def load_store(nodes: Mapping[bytes, bytes], events: Mapping[bytes, bytes], index: int) -> V2Store:
+def load_store(
+    nodes: Mapping[bytes, bytes], events: Mapping[bytes, bytes], index: int, *, consume: bool = False
+) -> V2Store:
     """Load a store from its records, like :func:`load_or_create`. Nothing in it is marked as changed."""
+    if not (consume and isinstance(nodes, dict) and isinstance(events, dict)):
+        nodes, events = dict(nodes), dict(events)
     store = V2Store(V2Hub(_load_history(events, index)))
     # The nodes are not sorted, because a long sort on the storage thread would stall the reactor.
     by_depth = defaultdict(list)
-    for key, record in nodes.items():
-        node = _decode_node(key, record)
+    for key in drained(list(nodes)):
+        node = _decode_node(key, nodes.pop(key))
         by_depth[node[0].count("/")].append(node)
+    nodes.clear()  # This frees its table.
     for depth in sorted(by_depth):  # Every directory comes before its content.
         for path, value, created, modified, expires_ns in drained(by_depth[depth]):
             if modified > index:
@@ -245,8 +253,8 @@ def _event_records(events: Iterable[V2Event], max_bytes: int) -> Iterator[tuple[
         yield first, b"".join(parts)
 
 
-def _load_history(records: Mapping[bytes, bytes], index: int) -> V2History:
-    """Load the history from its chunks.
+def _load_history(records: dict[bytes, bytes], index: int) -> V2History:
+    """Load the history from its chunks, and remove them from ``records``.
 
     Earlier releases stored a thousand events of any size. Events beyond the limit are dropped while they are read.
     """
@@ -258,14 +266,14 @@ def _load_history(records: Mapping[bytes, bytes], index: int) -> V2History:
     return history
 
 
-def _stored_events(keys: Iterable[bytes], records: Mapping[bytes, bytes]) -> Iterator[V2Event]:
+def _stored_events(keys: Iterable[bytes], records: dict[bytes, bytes]) -> Iterator[V2Event]:
     """Decode chunks, and check that their events are consecutive."""
     last = 0
     for key in keys:
         wanted = _decimal(key)
         if last and wanted != last + 1:
             raise _corrupt(key, f"does not follow event {last}")
-        for event in _decode_events(key, records[key]):
+        for event in _decode_events(key, records.pop(key)):
             if event.index != wanted:
                 raise _corrupt(key, f"has event {event.index} instead of {wanted}")
             yield event

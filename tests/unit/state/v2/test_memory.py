@@ -1,10 +1,13 @@
 """The memory that the v2 store reports and takes."""
 
 import tracemalloc
+from functools import partial
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from twistedkv.api.v2.json import event_json
 from twistedkv.state.v2.records import load_store, records_of
+from twistedkv.state.v2.text import decode, encode
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.state.v2.watch import V2Hub
 from twistedkv.storage.backend import Bucket
@@ -35,9 +38,28 @@ class MemoryTests(SynchronousTestCase):
         restored.delete("/1/a", recursive=True)
         self.assertEqual(restored.memory_bytes, empty_bytes)
 
+    def extra_share(self, work):
+        """The most memory that ``work`` adds, as a share of the size of the store."""
+        tracemalloc.reset_peak()
+        before_bytes = tracemalloc.get_traced_memory()[0]
+        work()
+        return (tracemalloc.get_traced_memory()[1] - before_bytes) / self.store.memory_bytes
+
+    def test_loading_and_encoding_make_no_second_copy(self):
+        self.trace()
+        for count, size in ((200, 20_000), (5_000, 1)):
+            self.store = V2Store(V2Hub())
+            self.store.hub.history.limit(0)
+            for number in range(count):
+                self.store.set(f"/1/{number}", False, "v" * size)
+            load = partial(load_store, *records(self.store), self.store.index, consume=True)
+            self.assertLess(self.extra_share(load), 0.8 if size == 1 else 0.1)
+            self.assertLess(self.extra_share(partial(encode, self.store)), 1.25)
+            self.assertLess(self.extra_share(partial(decode, encode(self.store))), 1.25)
+
     def test_the_size_of_values_follows_the_width_of_their_characters(self):
         self.trace()
         for character in "xé€😀":
             before_bytes = self.store.memory_bytes - tracemalloc.get_traced_memory()[0]
-            self.store.set(f"/1/{character}", False, character * 1_000_000)
+            event_json(self.store.set(f"/1/{character}", False, character * 1_000_000), 0)
             self.assertApproximates(self.store.memory_bytes - tracemalloc.get_traced_memory()[0], before_bytes, 50_000)
