@@ -41,7 +41,7 @@ class WorkloadAccess:
 
     def start(self) -> None:
         """Begin to follow the changes of users."""
-        self._admitted = self._admitted_ids()
+        self._admitted = {name for name in self._auth.user_names() if name.startswith(SCHEME) and self._auth.enabled}
         self._auth.on_changed.append(self._auth_changed)
 
     def stop(self) -> None:
@@ -68,10 +68,11 @@ class WorkloadAccess:
 
     def _auth_changed(self) -> None:
         """Disconnect the workloads that have gained or lost access, before any later entry of the log is applied."""
-        before, self._admitted = self._admitted, self._admitted_ids()
-        changed = before ^ self._admitted
+        workloads = (name for name in self._auth.affected_users if name.startswith(SCHEME))
+        changed = {name for name in workloads if self.admits(name) != (name in self._admitted)}
         if not changed:
             return
+        self._admitted ^= changed
         for connection in self._connections():
             if connection.workload in changed:
                 if connection.workload in self._admitted:
@@ -81,9 +82,6 @@ class WorkloadAccess:
         if not self._auth.enabled:  # A call that waits for its permission check would now pass it.
             for call in list(self._calls):
                 call.interrupt(RPCError(Code.CANCELLED, "the client was disconnected"))
-
-    def _admitted_ids(self) -> set[str]:
-        return {name for name in self._auth.user_names() if name.startswith(SCHEME) and self._auth.enabled}
 
     def _refusal(self, call: Call) -> str:
         if not self._auth.enabled:

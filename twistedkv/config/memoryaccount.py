@@ -67,11 +67,9 @@ class MemoryAccount:
     def data_room_bytes(self, *, is_alone: bool) -> int:
         """The most that :data:`DATA` may take. A member with others needs it twice to install a snapshot."""
         room_bytes = self._lasting_bytes - sum(map(self._excess_bytes, _GUARANTEED_SHARES))
-        return (
-            room_bytes
-            if is_alone
-            else min(room_bytes, max(self._lasting_bytes, self.room_bytes - _SNAPSHOT_BYTES) // 2)
-        )
+        if not is_alone:
+            room_bytes = min(room_bytes, max(self._lasting_bytes, self.room_bytes - _SNAPSHOT_BYTES) // 2)
+        return max(room_bytes, 1)
 
     def admits(self, part: Part, size_bytes: int) -> bool:
         """Whether there is room for another connection or watch of this size."""

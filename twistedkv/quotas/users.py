@@ -116,7 +116,8 @@ class UserLimits:
 
     def _users_changed(self) -> None:
         self._current.clear()
-        for user in [name for name in self._accounts if self.applier.auth.find(name) is None]:
+        auth = self.applier.auth
+        for user in [name for name in auth.affected_users if name in self._accounts and not auth.has_user(name)]:
             account = self._accounts.pop(user)
             self._deleted.refused += account.refused
             self._deleted.warned += account.warned

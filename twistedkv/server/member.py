@@ -7,10 +7,12 @@ the database.
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Final
 
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
+from twistedkv.config.memoryaccount import DATA
 from twistedkv.raft.messages import Role
 from twistedkv.server.core.events import MemberEvents
 from twistedkv.server.core.installer import SnapshotInstaller
@@ -20,6 +22,8 @@ from twistedkv.server.leadership.monitor import LeaderMonitor
 from twistedkv.server.lease.builder import LeaseParts
 from twistedkv.server.parts import ClusterParts, HostEnvironment, MemberWAL, RequestParts
 from twistedkv.server.persistence.database import MemberState
+
+_LEASE_ROW_BYTES: Final = 350  # The memory of a lease's row while all rows are read.
 
 
 @dataclass(eq=False)
@@ -115,10 +119,15 @@ class Member:
         return self.is_learner and not self.config.replica
 
     @property
-    def data_room_bytes(self) -> int:
-        """The memory for keys, leases and users. The only voter never has to install a snapshot beside them."""
+    def data_memory(self) -> tuple[int, int]:
+        """The memory that keys, v2 nodes, leases and users need, and their room. At that, the member is full."""
+        memory, applier = self.host.memory, self.state.applier
+        # A start or a snapshot reads all but the keys from the database at once. A snapshot also decodes the v2 nodes.
+        copied_bytes = 2 * applier.v2.memory_bytes + applier.auth.memory_bytes + _LEASE_ROW_BYTES * len(applier.lessor)
         is_alone = self.wal.node.configuration.voters == {self.cluster.member_id}
-        return self.host.memory.data_room_bytes(is_alone=is_alone)
+        if not is_alone:
+            copied_bytes //= 2  # The room is halved for the second copy of the data, which has no copies of its own.
+        return memory.used_bytes(*DATA) + copied_bytes, memory.data_room_bytes(is_alone=is_alone)
 
     def until_leader(self, condition: Callable[[int], bool]) -> Deferred[int]:
         """Fires with the leader's id, or 0, as soon as it meets ``condition``. May be cancelled."""

@@ -4,7 +4,6 @@ from collections.abc import Callable, Iterable
 
 from twisted.internet.defer import Deferred, fail, maybeDeferred
 
-from twistedkv.config.memoryaccount import DATA
 from twistedkv.errors import DOCTOR_ADVICE, Code, RPCError, StoppedError
 from twistedkv.pb.rpc_pb2 import NOSPACE, AlarmType, RangeRequest
 from twistedkv.scheduling.slices import at_once
@@ -79,8 +78,8 @@ class MemberHealth:
 
     def alarms(self) -> Iterable[str]:
         """The names of the alarms of all members. A full disk counts as one, and so does a replica's full memory."""
-        is_memory_full = self._member.host.memory.used_bytes(*DATA) >= self._member.data_room_bytes
-        full = [AlarmType.Name(NOSPACE)] if self._wal_writer.full or is_memory_full else []
+        data_bytes, room_bytes = self._member.data_memory
+        full = [AlarmType.Name(NOSPACE)] if self._wal_writer.full or data_bytes >= room_bytes else []
         return dict.fromkeys([*full, *(AlarmType.Name(alarm.alarm) for alarm in self._applier.alarms.listed())])
 
     def linearizable_check(self) -> Deferred[None]:

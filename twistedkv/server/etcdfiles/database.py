@@ -185,7 +185,7 @@ class EtcdFile:
         if V2_NODES not in self.buckets:
             raise SnapshotCorruptError(f"the database has no bucket {V2_NODES}")
         try:
-            return load_store(dict(self.items(V2_NODES)), {}, _number(OWN, "v2_index", index))
+            return load_store(dict(self.items(V2_NODES)), {}, _number(OWN, "v2_index", index), consume=True)
         except ValueError as error:
             raise SnapshotCorruptError(f"bucket {V2_NODES} is damaged: {error}") from error
 

@@ -106,7 +106,7 @@ class StateCopy:
         Raises:
             BackendError: the v2 store in the database is corrupt.
         """
-        records = {bucket: backend.records(bucket) for bucket in Bucket}
+        records = {bucket: dict(backend.records(bucket)) for bucket in Bucket}
         meta = records.pop(Bucket.META)
         members = Membership.from_records(records[Bucket.MEMBERS], records[Bucket.MEMBERS_REMOVED])
         index, term = (int(meta.get(name, b"0")) for name in (META_APPLIED_INDEX, META_APPLIED_TERM))
@@ -114,7 +114,9 @@ class StateCopy:
         nodes, events = records.pop(Bucket.DIRECTORY), records.pop(Bucket.DIRECTORY_EVENTS)
         version = records[Bucket.CLUSTER].get(CLUSTER_VERSION, b"").decode()
         try:
-            v2_store = load_or_create(nodes, events, meta.get(META_DIRECTORY_INDEX), members, version)
+            v2_store = load_or_create(
+                nodes, events, meta.get(META_DIRECTORY_INDEX), members, version, consume=self._for_member
+            )
         except ValueError as error:
             raise BackendError(f"the database is damaged: {error}") from error
         self.revision = int(meta.get(META_REVISION, b"1"))

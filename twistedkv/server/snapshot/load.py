@@ -71,10 +71,10 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
     members, removed = backend.records(Bucket.MEMBERS), backend.records(Bucket.MEMBERS_REMOVED)
     membership = Membership.from_records(members, removed, config.max_learners)
     version = cluster.get(CLUSTER_VERSION, b"").decode()
-    nodes, events = backend.records(Bucket.DIRECTORY), backend.records(Bucket.DIRECTORY_EVENTS)
+    nodes, events = dict(backend.records(Bucket.DIRECTORY)), dict(backend.records(Bucket.DIRECTORY_EVENTS))
     last_time = backend.last_time() if isinstance(backend, TimedBackend) else None
     try:
-        v2_store = load_or_create(nodes, events, meta.get(META_DIRECTORY_INDEX), membership, version)
+        v2_store = load_or_create(nodes, events, meta.get(META_DIRECTORY_INDEX), membership, version, consume=True)
         registry = CertificateRegistry(cluster)
         quotas = QuotaStore(cluster)
     except (ValueError, DecodeError) as error:

@@ -8,7 +8,7 @@ from prometheus_client.registry import Collector
 
 import twistedkv
 from twistedkv.config.gates import GATES
-from twistedkv.config.memoryaccount import DATA, Part
+from twistedkv.config.memoryaccount import Part
 from twistedkv.pb.rpc_pb2 import AlarmType
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
@@ -124,12 +124,13 @@ class MemberMetrics(Collector):
         for part in Part:
             used.add_sample(used.name, {"part": part.value}, memory.used_bytes(part))
         yield used
+        data_bytes, data_room_bytes = member.data_memory
         is_limited = memory.limit.hard.is_limited
         is_full = member.cluster.member_id in member.state.applier.alarms.for_memory
         for name, text, value in (
             ("room_bytes", "Memory for all parts; 0 without a memory limit.", memory.room_bytes * is_limited),
-            ("data_bytes", "Memory of keys, v2 nodes, leases and users.", memory.used_bytes(*DATA)),
-            ("data_room_bytes", "Memory for those; 0 without a memory limit.", member.data_room_bytes * is_limited),
+            ("data_bytes", "Memory that keys, v2 nodes, leases and users need, also for a snapshot.", data_bytes),
+            ("data_room_bytes", "Memory for those; 0 without a memory limit.", data_room_bytes * is_limited),
             ("full", "1 while this member's full memory stops the growth of the cluster's data.", is_full),
         ):
             yield single(f"twistedkv_memory_{name}", "gauge", text, value)

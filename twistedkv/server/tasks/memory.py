@@ -6,7 +6,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.config.memory import mib_text
-from twistedkv.config.memoryaccount import DATA, NEARLY_FULL, Part
+from twistedkv.config.memoryaccount import NEARLY_FULL, Part
 from twistedkv.errors import KVError, MustStopError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import NOSPACE, AlarmRequest
@@ -34,7 +34,7 @@ class MemoryCheck(PeriodicTask):
         self._member = member
         self._memory = member.host.memory
         self._applier = member.state.applier
-        self._data_bytes = self._memory.used_bytes(*DATA)
+        self._data_bytes, _ = member.data_memory
         self._share = 0.0  # The share of their room that the data take.
         self._has_warned = False
 
@@ -47,9 +47,9 @@ class MemoryCheck(PeriodicTask):
         if index.resident_bytes > index.limit_bytes:
             index.evict()
         member.requests.proposer.write_queues.resize()
-        before_bytes, self._data_bytes = self._data_bytes, memory.used_bytes(*DATA)
-        room_bytes = member.data_room_bytes
-        self._share = self._data_bytes / max(room_bytes, 1)
+        before_bytes = self._data_bytes
+        self._data_bytes, room_bytes = member.data_memory
+        self._share = self._data_bytes / room_bytes
         if self._share > NEARLY_FULL and not self._has_warned:
             _log.warn(
                 "more data will soon not fit in memory: keys, leases and users take {size}, and {limit} leaves them "

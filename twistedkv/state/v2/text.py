@@ -16,7 +16,7 @@ Sources: etcd ``server/etcdserver/api/v2store/{store,node,node_extern,event,even
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from io import BytesIO
 from itertools import chain
@@ -37,17 +37,6 @@ _TIME: Final = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[
 _NO_BYTE: Final = re.compile("[\ud800-\udc7f\udd00-\udfff]")  # Matches surrogates that do not stand for a byte.
 _MAX_INDEX: Final = (1 << 64) - 1
 _SHOWN: Final = 200  # An error message shows this many characters of bad input.
-
-# These only find the parts of the tree, which the JSON parser then checks. Go writes Root first, and Children last.
-_STRING: Final = rb'"(?:[^"\\]++|\\.)*+"'
-_ROOT: Final = re.compile(rb'\s*\{\s*"Root"\s*:')
-# A whole file, or a directory up to its first child.
-_NODE: Final = re.compile(
-    rb'\s*\{(?:\s*%b\s*:\s*(?:%b|[-+.\w]++)\s*,?)*+\s*(?:\}|("Children"\s*:\s*\{))' % (_STRING, _STRING)
-)
-_DIRECTORY_END: Final = re.compile(rb"\s*\}\s*\}")
-_FIRST_NAME: Final = re.compile(rb"\s*(%b)\s*:" % _STRING)
-_NEXT_NAME: Final = re.compile(rb"\s*," + _FIRST_NAME.pattern)
 
 
 class DecodedStore(NamedTuple):
@@ -85,13 +74,23 @@ def decode(text: bytes) -> DecodedStore:
     Raises:
         ValueError: the text is malformed; the message has one line.
     """
-    store = V2Store(V2Hub())
-    position, modified = _load_tree(text, store)
-    fields = _parsed('{"Root":0' + str(memoryview(text)[position:], "utf-8"))
+    try:
+        fields = loads(text.decode())
+    except ValueError as error:
+        raise ValueError(f"it is not JSON: {error}") from error
+    root = _field(fields, "Root")
+    if root is None:
+        raise ValueError("it has no root")
     index = _index(fields, "CurrentIndex")
-    if modified > index:
-        raise ValueError(f"a node was modified at {modified}, and the store is at {index}")
-    store.hub = V2Hub(V2History(_events(_field(fields, "WatcherHub"), index)))
+    store = V2Store(V2Hub(V2History(_events(_field(fields, "WatcherHub"), index))))
+    for path, node in _walk(root):
+        is_file = _field(node, "Children") is None
+        modified = _index(node, "ModifiedIndex")
+        if modified > index:
+            raise ValueError(f"the node {path[:_SHOWN]!r} was modified at {modified}, and the store is at {index}")
+        value = _value(node) if is_file else None
+        end = node.get("ExpireTime", _NO_END)
+        store.load(path, value, _index(node, "CreatedIndex"), modified, PERMANENT if end == _NO_END else _ns(end))
     store.index = index
     return DecodedStore(read_cluster(store), store)
 
@@ -147,49 +146,33 @@ def _view(node: NodeView, now_ns: int) -> str:
     return f"{{{','.join(fields)}}}"
 
 
-def _load_tree(text: bytes, store: V2Store) -> tuple[int, int]:
-    """Add the nodes to ``store``; returns where they end in ``text``, and their highest modified index.
-
-    Each node is parsed alone, because the parsed JSON of all would take several times the memory of the tree.
-    """
-    above: list[str] = []  # The directories whose JSON is not yet closed, each with a slash at its end.
-    found, path, highest = _ROOT.match(text), "/", 0
-    if found is None:
-        raise ValueError("it has no root")
-    while found and (found := _NODE.match(text, found.end())):
-        is_dir, position = found[1] is not None, found.end()
-        node = _parsed(found[0].decode() + "}}" * is_dir)
+def _walk(root: object) -> Iterator[tuple[str, Mapping[str, Any]]]:
+    """All nodes with their paths, parents before children. Empties ``root``, so that they are freed one by one."""
+    if _children(root, "/") is None:
+        raise ValueError("the root is not a directory")
+    stack: list[tuple[str, object]] = [("/", root)]
+    while stack:
+        path, node = stack.pop()
+        children = _children(node, path)
+        assert isinstance(node, dict)
         if _text(str(node.get("Path", path))) != path:
             raise ValueError(f"the node {path[:_SHOWN]!r} has another path")
-        if not is_dir and node.get("Children") is not None:
-            break
-        if "\ufffd" in path and store.node(path) is not None:  # etcd has written two names alike.
-            store.delete(path, recursive=True)
-            store.changed.clear()
-        modified, end = _index(node, "ModifiedIndex"), node.get("ExpireTime", _NO_END)
-        value = None if is_dir else _value(node)
-        store.load(path, value, _index(node, "CreatedIndex"), modified, PERMANENT if end == _NO_END else _ns(end))
-        highest = max(highest, modified)
-        if is_dir:
-            above.append(path.removesuffix("/") + "/")
-        while closed := _DIRECTORY_END.match(text, position):
-            is_dir, position = False, closed.end()
-            above.pop()
-            if not above:
-                return position, highest
-        if found := (_FIRST_NAME if is_dir else _NEXT_NAME).match(text, position):
-            name = _parsed(found[1].decode())
-            if not name or "/" in name:
-                raise ValueError(f"{name[:_SHOWN]!r} in {above[-1][:_SHOWN]!r} is not a name")
-            path = above[-1] + _text(name)
-    raise ValueError(f"the tree is malformed at or after the node {path[:_SHOWN]!r}")
+        yield path, node
+        if children:
+            below = "/" if path == "/" else path + "/"
+            while children:
+                name, child = children.popitem()
+                if "/" in name:
+                    raise ValueError(f"{name[:_SHOWN]!r} in {path[:_SHOWN]!r} is not a name")
+                stack.append((below + _text(name), child))
 
 
-def _parsed(text: str) -> Any:
-    try:
-        return loads(text)
-    except ValueError as error:
-        raise ValueError(f"it is not JSON: {error}") from error
+def _children(node: object, path: str) -> dict[str, object] | None:
+    """The children of a directory; None for a file."""
+    children = _field(node, "Children")
+    if children is not None and not isinstance(children, dict):
+        raise ValueError(f"the children of {path[:_SHOWN]!r} are not an object")
+    return children
 
 
 def _events(hub: object, index: int) -> list[V2Event]:

@@ -206,7 +206,9 @@ class EncryptedBackend:
     def records(self, bucket: Bucket) -> dict[bytes, bytes]:
         found = self.inner.records(bucket)
         if bucket in _SEALED_BUCKETS:
-            return {key: self._open_record(bucket, key, record) for key, record in found.items()}
+            found = dict(found)
+            for key, record in found.items():  # Replacing the records one by one frees each at once.
+                found[key] = self._open_record(bucket, key, record)
         if bucket is Bucket.META:
             return {key: record for key, record in found.items() if key not in (META_ENCRYPTION, _PROGRESS)}
         if bucket is Bucket.CLUSTER and found.get(_LEVEL) == _UNKNOWN_LEVEL:

@@ -47,7 +47,7 @@ from twistedkv.storage.mvcc.fetching import META_COMPACTED, compacted_in, read_c
 from twistedkv.storage.paging import PAGE_BYTES, ColumnPage, KeyColumns, Page, SizedBackend
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.checks.consistency import check_counts
-from twistedkv.storage.sql.checks.records import POSITION, read_position, read_records
+from twistedkv.storage.sql.checks.records import POSITION, check_records, read_position, read_records
 from twistedkv.storage.sql.checks.rows import (
     HistoryGapCheck,
     add_checksums,
@@ -426,7 +426,8 @@ class SQLBackend:
 
     def _scrub_records(self) -> Iterator[None]:
         for bucket, table in buckets.items():
-            self.records(bucket)  # Reading the records verifies them.
+            with self._connected() as connection:
+                check_records(self._dialect, connection, bucket)
             old = select(*table.c["key", "value"]).where(table.c.checksum.is_(None), table.c.key != MARK)
             while self._renew(bucket, old.limit(SCRUB_ROWS)):
                 yield

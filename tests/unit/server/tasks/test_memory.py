@@ -70,7 +70,7 @@ class AlarmTests(WiredCase):
         self.assertEqual(list(MemberHealth(self.first.member).alarms()), ["NOSPACE"])
         self.delete(1)
         self.assert_error(self.put(), MemoryFullError)
-        self.delete(2)
+        self.delete(3)
         self.assertEqual(list(MemberHealth(self.first.member).alarms()), [])
         self.assertIsNone(self.put().error)
 

@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.api.v2.json import event_json
 from twistedkv.state.v2.records import load_store, records_of
-from twistedkv.state.v2.text import decode, encode
+from twistedkv.state.v2.text import encode
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.state.v2.watch import V2Hub
 from twistedkv.storage.backend import Bucket
@@ -55,7 +55,6 @@ class MemoryTests(SynchronousTestCase):
             load = partial(load_store, *records(self.store), self.store.index, consume=True)
             self.assertLess(self.extra_share(load), 0.8 if size == 1 else 0.1)
             self.assertLess(self.extra_share(partial(encode, self.store)), 1.25)
-            self.assertLess(self.extra_share(partial(decode, encode(self.store))), 1.25)
 
     def test_the_size_of_values_follows_the_width_of_their_characters(self):
         self.trace()

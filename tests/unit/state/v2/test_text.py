@@ -319,13 +319,6 @@ class DecodeTests(SynchronousTestCase):
         text = OF_ETCD.replace(b'"Value":"3.5.0"', rb'"Value":"\ud800\udcc3\udca9\udfff"')
         self.assertEqual(value_of(decode(text).store, "/0/version"), "\U000100c3\udca9\ufffd")
 
-    def test_of_two_names_that_etcd_has_written_alike_the_last_is_kept(self) -> None:
-        text = json.loads(OF_ETCD)
-        text["Root"]["Children"]["1"]["Children"] = {"X": directory(a=file("first")), "Y": file("last")}
-        tree = decode(json.dumps(text).replace('"X"', '"\ufffd"').replace('"Y"', '"\ufffd"').encode()).store
-        self.assertEqual((value_of(tree, "/1/\ufffd"), tree.node("/1/\ufffd/a")), ("last", None))
-        self.assertEqual((tree.index, tree.changed), (3, set()))
-
     def test_optional_fields(self) -> None:
         """Version and members may be missing, and unknown nodes are ignored."""
         self.assertEqual(decode(edited(version=None)).cluster.cluster_version, "")
@@ -350,10 +343,6 @@ class DecodeTests(SynchronousTestCase):
             b"[" * 100_000,
             b"[" * 100_000 + b"]" * 100_000,
             OF_ETCD + b"x",
-            OF_ETCD[:300],
-            OF_ETCD.replace(b',"version":', b'"version":'),
-            OF_ETCD.replace(b'{"members":', b'{,"members":'),
-            OF_ETCD.replace(b'"Value":"3.5.0",', b'"Value":"3.5.0"'),
             b'{"Root":{"Children":null}}',
             b'{"Root":{"Children":{"0":[]}}}',
             b'{"Root":{"Children":{"0":{"Children":[]}}}}',

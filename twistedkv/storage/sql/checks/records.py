@@ -44,9 +44,26 @@ def read_records(dialect: Dialect, connection: Connection, bucket: Bucket) -> di
         rows = [row for row in rows if row[0] not in (SUMS, MARK)]
     else:
         sums = read_sums(dialect, connection)
-    if sum(row[2] or 0 for row in rows) != sums[bucket.value]:
-        raise MixedStateError(f"{buckets[bucket].name} does not have the records that it had")
+    _check_sum(bucket, sum(row[2] or 0 for row in rows), sums)
     return dict(starmap(restore, (row[:2] for row in rows if (bucket, row[0]) != (Bucket.META, POSITION))))
+
+
+def check_records(dialect: Dialect, connection: Connection, bucket: Bucket) -> None:
+    """Verify a bucket like :func:`read_records`, without holding all its records in memory."""
+    if bucket is Bucket.META:
+        read_records(dialect, connection, bucket)
+        return
+    total = 0
+    with dialect.streamed(connection, _queries(bucket)[0], {}) as rows:
+        for row in rows:
+            _verify(bucket, [row])
+            total += row[2] or 0
+    _check_sum(bucket, total, read_sums(dialect, connection))
+
+
+def _check_sum(bucket: Bucket, total: int, sums: Counter[str]) -> None:
+    if total != sums[bucket.value]:
+        raise MixedStateError(f"{buckets[bucket].name} does not have the records that it had")
 
 
 def read_position(dialect: Dialect, connection: Connection) -> int:
