@@ -228,7 +228,7 @@ class AcceptedConnection(Protocol):
     def limit_requests(self, size_bytes: int) -> None:
         """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
         if self._grpc is not None:
-            self._grpc.requests.limit_bytes = min(size_bytes, self._grpc.limits.request_bytes)
+            self._grpc.share_bytes = min(size_bytes, self._grpc.limits.request_bytes)
 
     def pause_reading(self) -> None:
         """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""

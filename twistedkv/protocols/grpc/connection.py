@@ -1,16 +1,18 @@
 """The memory that the calls of one connection share: requests wait at the client, and responses wait to be built.
 
-A request counts until its response is sent. If the requests exceed the limit, the connection is *throttled*: it lowers
-the window of all streams to ``SMALL_BYTES`` (RFC 9113 §6.9.2), and gives larger requests their credit in turn. Holding
-back the credit of the connection instead would be a deadlock, because clients interleave their requests.
+A request counts until its response is sent. One that does not fit into its stream's window gets the credit for its
+rest in turn. Holding back the credit of the connection instead would be a deadlock, because clients interleave their
+requests. If the requests exceed the limit, a connection that has only gRPC calls is also *throttled*: it lowers the
+window of all streams to ``SMALL_BYTES`` (RFC 9113 §6.9.2). httpx and the JDK's client fail if that happens.
 
 For example, a client sends 100 puts of 1 MB. After 16 MiB, all are incomplete, and the window is lowered. The first 17
 get credit for their rest. Each response lets one more continue. Lease renewals need no credit, so they do not wait.
 
 HAProxy forwards frames in their order, so a stream without credit blocks all others. Therefore a connection that does
-not use its credit gets the full window back. Then only the limits of the port apply.
+not use its credit gets the full window back, and credit for all requests. Then only the limits of the port apply.
 """
 
+import sys
 from collections.abc import Callable
 from functools import partial
 from math import inf
@@ -51,7 +53,8 @@ class CallConnection(ServerConnection[GrpcRequest]):
 
     Attributes:
         held_bytes: the buffered data of incomplete requests and paused calls.
-        requests: the requests above ``SMALL_BYTES`` that are complete, or have got credit. The port lowers the limit.
+        requests: the requests above ``SMALL_BYTES`` that are complete, or have got credit.
+        share_bytes: the limit for those requests. The port lowers it.
         reads, writes: the room that is reserved for their responses. The port lowers these limits, too.
         is_sharing: whether :meth:`admit` has to be called before output is taken, and :meth:`release` when a call ends.
         check_s: when :meth:`check_progress` has to be called.
@@ -71,6 +74,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
         self.observer = observer
         self.held_bytes = 0
         self.requests = Shares(limits.request_bytes)
+        self.share_bytes = limits.request_bytes
         self.reads = Shares(limits.read_response_bytes)
         self.writes = Shares(limits.write_response_bytes)
         self._complete = Shares(0)  # The requests above SMALL_BYTES that are complete.
@@ -79,6 +83,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
         self.check_s = inf
         self._idle_checks = 0  # The checks since a request or a write has ended.
         self._unused_credit_checks = 0
+        self._is_only_grpc = True
         self._unthrottled_until_s = -inf
         self._throttled_s: float | None = None  # When the limit was last exceeded, while the connection is throttled.
 
@@ -110,7 +115,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
         self.held_bytes += size
         if size > 0:
             is_exceeded = self.held_bytes > self.limits.held_bytes + SMALL_BYTES * len(self.streams)
-            if is_exceeded and self._now_s >= self._unthrottled_until_s:
+            if is_exceeded and self._is_only_grpc and self._now_s >= self._unthrottled_until_s:
                 stream.refuse(caused_by("incomplete_requests", TooManyRequestsError()))
             self._throttle_if_full()
 
@@ -118,15 +123,18 @@ class CallConnection(ServerConnection[GrpcRequest]):
         """Give the client credit for the rest of a message, in its turn. ``size_bytes`` is 0 between two messages."""
         if stream.remote_closed:
             return
-        if self._throttled_s is None:
-            self.credit(stream)
-        elif size_bytes > SMALL_BYTES:
+        # Data that arrives during a wait changes both terms by the same amount.
+        increment = size_bytes - buffered_bytes + stream.unconsumed_bytes
+        is_throttled, has_share = self._throttled_s is not None, stream in self.requests.sizes
+        if size_bytes > SMALL_BYTES and (is_throttled or has_share or increment >= self.limits.stream_window_bytes):
             if buffered_bytes > SMALL_BYTES:
                 self._unused_credit_checks = 0
             self.is_sharing = True
-            # Data that arrives during the wait changes both terms by the same amount.
-            increment = size_bytes - buffered_bytes + stream.unconsumed_bytes
-            self.requests.ask(stream, size_bytes, partial(self._grant, stream, increment))
+            ask = self.requests.ask if has_share else self.requests.enqueue
+            ask(stream, size_bytes, partial(self._grant, stream, increment))
+            self.signal()
+        elif not is_throttled:
+            self.credit(stream)
         elif stream.unconsumed_bytes > SMALL_BYTES // 2:
             self._grant(stream, stream.unconsumed_bytes + _STREAM_CREDIT_BYTES)
 
@@ -156,19 +164,22 @@ class CallConnection(ServerConnection[GrpcRequest]):
             self.signal()
 
     def _throttle_if_full(self) -> None:
-        if self.held_bytes + self.requests.used_bytes <= self.requests.limit_bytes or self.closing:
+        if self.held_bytes + self.requests.used_bytes <= self.share_bytes or self.closing:
             return
         if self._now_s < self._unthrottled_until_s:
             self._unthrottled_until_s = self._now_s + UNTHROTTLED_S
             return
-        was_throttled, self._throttled_s = self._throttled_s is not None, self._now_s
-        if not was_throttled:
-            self.is_sharing = True
-            self._set_window(SMALL_BYTES)
+        if self._is_only_grpc:
+            was_throttled, self._throttled_s = self._throttled_s is not None, self._now_s
+            if not was_throttled:
+                self.is_sharing = True
+                self._set_window(SMALL_BYTES)
 
     def _stop_throttling(self) -> None:
+        if self._throttled_s is None:
+            return
         self._throttled_s = None
-        self.requests.limit_bytes = self.limits.request_bytes
+        self.share_bytes = self.limits.request_bytes
         for stream in list(self.requests.waiting):
             self.requests.release(stream)
         self._set_window(self.limits.stream_window_bytes)
@@ -219,6 +230,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
 
     def admit(self) -> None:
         """Let waiting calls continue, as far as there is room."""
+        self.requests.limit_bytes = sys.maxsize if self._now_s < self._unthrottled_until_s else self.share_bytes
         for shares in self._all_shares():
             shares.admit()
         if self.requests.waiting or self.writes.waiting:
@@ -227,7 +239,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
         elif (
             self._throttled_s is not None
             and not 0 <= self._now_s - self._throttled_s < THROTTLED_S
-            and self.held_bytes + self.requests.used_bytes <= self.requests.limit_bytes // 2
+            and self.held_bytes + self.requests.used_bytes <= self.share_bytes // 2
         ):
             self._stop_throttling()
 
@@ -255,6 +267,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
         if is_lasting or self._unused_credit_checks >= UNUSED_CREDIT_CHECKS:
             self._unthrottled_until_s = now_s + UNTHROTTLED_S
             self._stop_throttling()
+            self.signal()
 
     def unavailable(self, stream: ServerStream, text: str) -> None:
         """A call is about to fail with UNAVAILABLE. If none has ended for seconds, so do those that wait behind it.

@@ -9,13 +9,13 @@ from twistedkv.protocols.grpc.connection import CallConnection
 from twistedkv.protocols.grpc.heads import PlainRequest
 from twistedkv.protocols.http import UNBUFFERED, CompleteResponse, HeaderFields, error_text, is_refusal
 from twistedkv.protocols.http1.bodies import BODILESS
-from twistedkv.protocols.http2.frames import ErrorCode, StreamError
+from twistedkv.protocols.http2.frames import DEFAULT_FRAME_BYTES, ErrorCode, StreamError
 from twistedkv.protocols.http2.hpack import encode_block
 from twistedkv.protocols.http2.limits import SMALL_BYTES
 from twistedkv.protocols.http2.streams import ServerStream
 from twistedkv.protocols.rpc import CallPeer
 
-_UNKNOWN_REST_BYTES: Final = 256 << 10  # A body without a length gets credit for this much at a time.
+_UNKNOWN_REST_BYTES: Final = 256 << 10  # A large body without a length gets credit for this much at a time.
 _UNAVAILABLE: Final = (500, 503, 504)  # The JSON APIs differ in the status for a timeout.
 _CONTINUE: Final = encode_block(((b":status", b"100"),))
 
@@ -72,7 +72,8 @@ class PlainStream(ServerStream):
     def ask_for_data(self) -> None:
         if not self._over:
             is_kept = self._route.too_long is not None and self._size <= self._route.limit_bytes
-            size_bytes = min(self._head.length or self._size + _UNKNOWN_REST_BYTES, self._route.limit_bytes + 1)
+            rest_bytes = _UNKNOWN_REST_BYTES if self._size > DEFAULT_FRAME_BYTES else 0
+            size_bytes = min(self._head.length or self._size + rest_bytes, self._route.limit_bytes + 1)
             self._connection.ask_for_data(self, self._size, size_bytes if is_kept else 0)
 
     def refuse(self, error: KVError) -> None:

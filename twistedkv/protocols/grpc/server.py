@@ -236,6 +236,8 @@ class GrpcServerConnection(CallConnection):
 
     def _open(self, stream_id: int, head: GrpcRequest, ended: bool) -> None:
         if head.plain is not None:
+            self._is_only_grpc = False
+            self._stop_throttling()
             plain = self.streams[stream_id] = PlainStream(self, stream_id, head.plain, self._peer)
             plain.remote_closed = ended
             if not self._refuses(plain):

@@ -39,7 +39,12 @@ class Shares:
         if stream in self.sizes or (self.used_bytes < self.limit_bytes and not self.waiting):
             self.take(stream, size_bytes)
             admitted()
-        elif stream not in self.waiting:
+        else:
+            self.enqueue(stream, size_bytes, admitted)
+
+    def enqueue(self, stream: HTTP2Stream, size_bytes: int, admitted: Callable[[], None]) -> None:
+        """Let a stream wait for :meth:`admit`, even if there is room."""
+        if stream not in self.waiting:
             group = self.waiting[stream] = size_bytes.bit_length() // 2
             self._groups.setdefault(group, OrderedDict())[stream] = (size_bytes, admitted)
 

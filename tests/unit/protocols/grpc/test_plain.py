@@ -25,11 +25,11 @@ PUT = b'{"key":"Zm9v","value":"YmFy"}'
 class Client:
     """One HTTP/2 connection to the site of a :class:`~tests.support.protocols.httpfakes.Wire`."""
 
-    def __init__(self, wire: Wire | None = None) -> None:
+    def __init__(self, wire: Wire | None = None, limits: HTTP2Limits | None = None) -> None:
         self.wire = wire or Wire()
         self.failures: list[BaseException] = []
         self.server = GrpcServerConnection(
-            *(self.wire.member.methods, PEER, HTTP2Limits(), MAX_MESSAGE_BYTES),
+            *(self.wire.member.methods, PEER, limits or HTTP2Limits(), MAX_MESSAGE_BYTES),
             lambda error, path, *_: self.failures.append(error),
             site=self.wire.site,
         )
@@ -87,6 +87,23 @@ class Client:
     def has(self, kind: type[h2.events.Event], stream_id: int) -> bool:
         """Whether this event was received on the stream."""
         return any(isinstance(event, kind) and event.stream_id == stream_id for event in self.events)  # type: ignore[attr-defined]
+
+
+class BurstTests(SynchronousTestCase):
+    def test_uploads_wait_for_credit_and_the_window_stays(self) -> None:
+        """httpx fails at a negative window, and the JDK's client does not notice that a window is raised."""
+        client = Client(limits=HTTP2Limits(request_bytes=1, stream_window_bytes=2000, held_bytes=1))
+        body = PUT.ljust(4000)
+        streams = [client.begin("POST", "/v3/kv/put", ("content-length", "4000")) for _ in range(3)]
+        for stream_id in streams:
+            client.send(stream_id, body[:2000], ended=False)
+        for done, stream_id in enumerate(streams):
+            has_credit = [client.h2.local_flow_control_window(each) > 0 for each in streams[done:]]
+            self.assertEqual(has_credit, [True] + (2 - done) * [False])
+            client.send(stream_id, body[2000:])
+        statuses = [each.headers[0][1] for each in client.events if isinstance(each, h2.events.ResponseReceived)]
+        self.assertEqual(statuses, 3 * ["200"])
+        self.assertEqual(sum(isinstance(each, h2.events.RemoteSettingsChanged) for each in client.events), 1)
 
 
 class PlainTests(SynchronousTestCase):
