@@ -10,6 +10,7 @@ A put through the JSON gateway costs 10 µs with this server and our JSON conver
 
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
+from math import inf
 from typing import Any, Final
 
 from twisted.internet.interfaces import IDelayedCall, IPushProducer, IReactorTime
@@ -17,6 +18,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from twistedkv.errors import TooManyRequestsError
 from twistedkv.protocols.http import (
     STATUS_LINES,
     CompleteResponse,
@@ -27,6 +29,7 @@ from twistedkv.protocols.http import (
     RequestRefusedError,
     Route,
     Site,
+    error_text,
     is_refusal,
 )
 from twistedkv.protocols.http1.bodies import (
@@ -55,7 +58,7 @@ from twistedkv.protocols.http1.states import (
     UPLOADING,
     HTTP1State,
 )
-from twistedkv.protocols.limitlog import CLOSED_CONNECTION
+from twistedkv.protocols.limitlog import CLOSED_CONNECTION, REFUSED
 from twistedkv.protocols.parts import COPIED_BYTES, PIECE_BYTES, Part, take
 from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.sockets.sweep import sweep
@@ -185,6 +188,7 @@ class HTTP1Connection(Protocol):
 
     # Defaults on the class save memory: thousands of connections may be idle or waiting for an event.
     on_writable: Callable[[], None] | None = None
+    on_answered: Callable[[], None] | None = None  # This is called when ``request_bytes`` ends with a response.
     request_bytes = 0  # The size of a WebSocket message or of a body that arrives in pieces, until it is answered.
     sent_bytes = 0  # The bytes passed to the transport so far.
     # Whether output was blocked since the last flush, in which case a stream may be waiting for ``on_writable``.
@@ -218,9 +222,14 @@ class HTTP1Connection(Protocol):
         return not self._blocked and self._out_bytes < MAX_UNSENT_BYTES
 
     @property
-    def held_bytes(self) -> int:
-        """The size of the body or message that is incomplete."""
-        return 0 if self._state in RESPONDING else self.request_bytes
+    def buffered_bytes(self) -> int:
+        """``request_bytes``, and the size of an incomplete head or of pipelined requests."""
+        return self.request_bytes + self._size
+
+    @property
+    def is_responding(self) -> bool:
+        """Whether the current request is complete."""
+        return self._state in RESPONDING
 
     @property
     def blocked_bytes(self) -> int:
@@ -256,7 +265,8 @@ class HTTP1Connection(Protocol):
         if self._late_refusal is not None and self._late_refusal.active():
             self._late_refusal.cancel()
         self._out.clear()
-        self.on_writable = self._sink = self._receive_upgraded = None  # They refer to this connection.
+        # These refer to this connection.
+        self.on_writable = self.on_answered = self._sink = self._receive_upgraded = None
 
     def pauseProducing(self) -> None:
         self._blocked = True
@@ -296,9 +306,24 @@ class HTTP1Connection(Protocol):
             else:
                 self._end()
 
-    def restart_timeout(self) -> None:
-        """Do not count the time so far against the client, because the connection was not read."""
-        self._since_s = self._server.clock.seconds()
+    def pause_reading(self, is_paused: bool) -> None:
+        """Stop or continue reading. The wait does not count against the client."""
+        self._since_s = inf if is_paused else self._server.clock.seconds()
+        if is_paused:
+            self.transport.pauseProducing()
+        elif self._size <= MAX_WAITING_BYTES or (self._state in READING and not self._blocked):
+            self.transport.resumeProducing()
+
+    def shed(self, limit: str) -> None:
+        """Refuse the request that is incomplete, if there is one, and free its memory."""
+        if isinstance(self._sink, _WholeBody) and self.request_bytes:
+            self._sink.refuse()
+        elif self._state is IDLE and self._size and not (self._blocked or self._out):
+            self._received()
+            self._refuse(RequestRefusedError(HTTPStatus.TOO_MANY_REQUESTS, TooManyRequestsError.text))
+        else:
+            return
+        self._peer.report(limit, REFUSED, TooManyRequestsError.text)
 
     def flush(self) -> None:
         """Write the output, or a piece of it, at the end of the reactor turn.
@@ -367,9 +392,12 @@ class HTTP1Connection(Protocol):
     def _complete(self, parts: Sequence[bytes]) -> None:
         """Send the end of the response."""
         self._cancel = self.on_writable = None
-        self.request_bytes = 0
         self._state = TRANSITIONS[self._state][CLOSING if self._head.close else IDLE]
         self._since_s = self._server.clock.seconds()  # The next request or idle period starts now.
+        if self.request_bytes:
+            self.request_bytes = 0
+            if self.on_answered is not None:
+                self.on_answered()
         self.send(*parts)
 
     def _cancel_request(self) -> None:
@@ -585,10 +613,17 @@ class _WholeBody:
         self._route = route
         self._parts: list[bytes] = []
         self._size = 0
+        self._is_refused = False
+
+    def refuse(self) -> None:
+        """Discard the body, and respond at its end, because a client that is still sending may not read."""
+        self._is_refused = True
+        self._route = self._route._replace(handler=FixedHandler(error_text(429, TooManyRequestsError.text)))
+        self.take(b"")
 
     def take(self, data: bytes) -> None:
         self._size += len(data)
-        if self._size > self._route.limit_bytes:
+        if self._is_refused or self._size > self._route.limit_bytes:
             self._parts.clear()
             self._connection.request_bytes = 0
         else:
@@ -602,4 +637,5 @@ class _WholeBody:
             head = head._replace(close=True)
             if route.too_long is not None:
                 route = route._replace(handler=FixedHandler(route.too_long(self._size)))
-        self._connection.answer(head, route.fields, route.handler, b"".join(self._parts), self._size)
+        body, self._parts = b"".join(self._parts), []
+        self._connection.answer(head, route.fields, route.handler, body, self._size)

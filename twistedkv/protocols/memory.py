@@ -5,25 +5,20 @@ from typing import Final, NamedTuple, Protocol
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-from twistedkv.config.memory import RESERVE_BYTES, UNLIMITED, MemoryLimit
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 
 # If the requests of all clients need more memory than this, calls of the largest connection are refused.
 MAX_REQUEST_MEMORY_BYTES: Final = 512 << 20
 # If the unread responses of stalled clients exceed this, the largest connections are closed.
 MAX_STALLED_BYTES: Final = 512 << 20
 SHARED_RESPONSE_BYTES: Final = 64 << 20  # The busy HTTP/2 connections share this room for responses equally.
-UNCOUNTED_BYTES: Final = 128 << 10  # A connection that needs at most this much is neither counted nor closed.
+UNCOUNTED_BYTES: Final = 128 << 10  # A connection with at most this much unsent output is never stalled.
 CHECK_INTERVAL_S: Final = 1.0
-_MEASURED_EVERY_BYTES: Final = 1 << 20  # A cgroup's free memory is measured after requests have grown by this much.
 STALLED_CHECKS: Final = 2  # A client counts as stalled after this many checks in a row without progress.
 
 
 class BufferedConnection(Protocol):
     """A client's connection whose buffers count towards the memory limits of its port."""
-
-    @property
-    def request_bytes(self) -> int:
-        """The approximate memory of the connection's requests and open calls."""
 
     @property
     def blocked_bytes(self) -> int:
@@ -37,82 +32,8 @@ class BufferedConnection(Protocol):
     def has_too_much_unread(self) -> bool:
         """Whether that output is more than a few responses, and exceeds the limit of one connection."""
 
-    def shed(self, size_bytes: int) -> None:
-        """Free this much of :attr:`request_bytes`, if refusing calls can do that."""
-
     def close_at_limit(self, limit: str, reason: str) -> None:
         """Close the connection at once, and report it."""
-
-
-class RequestMemory:
-    """Limits the memory that all connections of a port together need for their requests and open calls.
-
-    Large requests wait long before this limit; see :mod:`twistedkv.protocols.requestturns`. At the limit, the
-    connection that needs the most loses calls, or is closed if that is impossible. If the newest request were refused
-    instead, one client that never completes its requests could lock out all others.
-
-    A cgroup also counts the buffers of TLS and of the sockets, which can exceed the requests themselves. So calls are
-    also refused while less than ``RESERVE_BYTES`` is free in it, until an eighth of the limit for requests is used.
-
-    Attributes:
-        size_bytes: the total memory of the connections, each as it was when it was last counted.
-    """
-
-    def __init__(self, memory: MemoryLimit = UNLIMITED) -> None:
-        self._limit_bytes = memory.scaled(MAX_REQUEST_MEMORY_BYTES)
-        self.size_bytes = 0
-        self._counted: dict[BufferedConnection, int] = {}
-        self._memory = memory.hard
-        self._grown_bytes = 0  # The growth of requests since the free memory was measured.
-
-    def count(self, connection: BufferedConnection) -> None:
-        """Count a connection that has received data, and needs more than :data:`UNCOUNTED_BYTES`."""
-        before_bytes = self.size_bytes
-        self._update(connection)
-        self._grown_bytes += max(self.size_bytes - before_bytes, 0)
-        if self.size_bytes > self._limit_bytes:
-            self._make_room()
-        elif self._grown_bytes >= _MEASURED_EVERY_BYTES and self._memory.cgroup is not None:
-            self._grown_bytes = 0
-            self._keep_reserve()
-
-    def forget(self, connection: BufferedConnection) -> None:
-        """Stop counting a connection that is closed."""
-        self.size_bytes -= self._counted.pop(connection, 0)
-
-    def _update(self, connection: BufferedConnection) -> None:
-        request_bytes = connection.request_bytes
-        self.size_bytes += request_bytes - self._counted.get(connection, 0)
-        self._counted[connection] = request_bytes
-
-    def _keep_reserve(self) -> None:
-        """Refuse calls if memory is short. No connection is closed, because the shortage may have another cause."""
-        least_bytes = self._limit_bytes // 8
-        if self.size_bytes > least_bytes and (lacking_bytes := RESERVE_BYTES - self._memory.free_bytes()) > 0:
-            self._recount()
-            until_bytes = max(self.size_bytes - lacking_bytes, least_bytes)
-            for connection in sorted(self._counted, key=self._counted.__getitem__, reverse=True):
-                if self.size_bytes <= until_bytes:
-                    break
-                connection.shed(self.size_bytes - until_bytes)
-                self._update(connection)
-
-    def _recount(self) -> None:
-        # Requests end without being counted again, so the sum may be out of date.
-        current = {connection: connection.request_bytes for connection in self._counted}
-        self._counted = {connection: size for connection, size in current.items() if size > UNCOUNTED_BYTES}
-        self.size_bytes = sum(self._counted.values())
-
-    def _make_room(self) -> None:
-        self._recount()
-        while (before_bytes := self.size_bytes) > self._limit_bytes:
-            largest = max(self._counted, key=self._counted.__getitem__)
-            # With some more, this search is not repeated for each call.
-            largest.shed(self.size_bytes - self._limit_bytes + self._limit_bytes // 256)
-            self._update(largest)
-            if self.size_bytes >= before_bytes:
-                self.forget(largest)
-                largest.close_at_limit("open_requests", "the requests of all clients need too much memory")
 
 
 class ResponseRoom:

@@ -8,9 +8,10 @@ requests. A client's connection that sends nothing within ten seconds is closed 
 
 import socket
 from collections.abc import Callable, Collection, Iterable
+from dataclasses import replace
 from enum import IntEnum
 from errno import ECONNREFUSED
-from functools import partial
+from functools import cache, partial
 from math import inf
 from pathlib import Path
 from typing import Any, Final
@@ -30,21 +31,23 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.config.memory import UNLIMITED, MemoryLimit
+from twistedkv.config.memory import FULL_BUFFERS_BYTES
+from twistedkv.config.memoryaccount import MemoryAccount, Part
 from twistedkv.protocols.grpc.server import GrpcServerConnection
-from twistedkv.protocols.http2.frames import PREFACE, ErrorCode
+from twistedkv.protocols.http2.frames import DEFAULT_WINDOW_BYTES, PREFACE, ErrorCode
+from twistedkv.protocols.http2.limits import CALL_BYTES, HTTP2Limits
 from twistedkv.protocols.httpserver import HTTP1Connection
 from twistedkv.protocols.limitlog import CLOSED_CONNECTION, LimitLog
-from twistedkv.protocols.memory import UNCOUNTED_BYTES, RequestMemory, ResponseRoom, StalledOutput
+from twistedkv.protocols.memory import ResponseRoom, StalledOutput
 from twistedkv.protocols.porttimers import PortTimers
-from twistedkv.protocols.requestturns import RequestTurns
+from twistedkv.protocols.requestturns import LARGE_BYTES, STEP_BYTES, RequestSizes, RequestTurns
 from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.sockets.descriptors import usable_descriptors
 from twistedkv.protocols.sockets.poller import SUPPORTED, Poller
 from twistedkv.protocols.sockets.readiness import has_input
 from twistedkv.protocols.sockets.sharedport import listen_tcp
 from twistedkv.protocols.sockets.staleevents import skip_pending_events
-from twistedkv.protocols.sockets.transport import DirectTransport, ProtocolFactory
+from twistedkv.protocols.sockets.transport import READ_BYTES, DirectTransport, ProtocolFactory
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.detector import TLSDetector
 from twistedkv.protocols.tls.handshakes import (
@@ -64,6 +67,7 @@ SILENCE_TIMEOUT_S: Final = 10.0
 STOP_TIMEOUT_S: Final = 1.0
 BACKLOG: Final = MAX_PENDING_HANDSHAKES  # The kernel lowers this to net.core.somaxconn.
 MAX_CONNECTIONS: Final = 65_536  # The limit for one port. Further connections are closed at once.
+WIDE_WINDOWS: Final = 32  # See HTTPPort.
 
 _log = Logger()
 
@@ -91,7 +95,9 @@ class AcceptedConnection(Protocol):
     transport: Any  # This is a DirectTransport.
     sender: ConnectionClient  # This is the transport's sender.
     _call_peer: CallPeer  # This is set when the protocol is known.
-    _is_paused = False  # Whether the connection waits for its turn to be read.
+    _is_paused = False  # Whether its large requests wait for their turn.
+    _is_lost = False
+    _has_large_requests = False  # Whether it had any when it was last counted.
 
     def __init__(self, port: HTTPPort, client: CallPeer | None = None) -> None:
         self._port = port
@@ -101,6 +107,7 @@ class AcceptedConnection(Protocol):
         self._timers = port.timers
         self._seconds = port.reactor.seconds
         self.accepted_s = self._seconds()
+        self._counted_above_bytes = STEP_BYTES  # The size of the requests at which they are counted again.
         self._opening = b""  # The first bytes, until the protocol is known.
         self._timeout: IDelayedCall | None = None
         self._grpc: GrpcServerConnection | None = None
@@ -110,6 +117,7 @@ class AcceptedConnection(Protocol):
 
     def connectionMade(self) -> None:
         self.sender = self.transport.sender
+        self.transport.read_bytes = self._port.first_read_bytes
         if isinstance(self.transport.getPeer(), IPv4Address | IPv6Address):
             self.transport.setTcpNoDelay(True)
         if self._port.grpc_factory is None:
@@ -127,8 +135,8 @@ class AcceptedConnection(Protocol):
                 self._contention.note(self.sender.client)
             if not grpc.idle:
                 self._timers.watch_deadline(grpc.next_deadline_s)
-                if grpc.request_bytes > UNCOUNTED_BYTES:
-                    self._count_requests()
+            if grpc.request_bytes > self._counted_above_bytes:
+                self._count_requests()
             if grpc.owes_ack:
                 self._timers.owe_ack(self)
             if grpc.held:
@@ -139,14 +147,14 @@ class AcceptedConnection(Protocol):
                 self._http1.dataReceived(data)
             if self.sender.client != self._contention.last and self._port.is_for_clients:
                 self._contention.note(self.sender.client)
-            if self._http1.request_bytes > UNCOUNTED_BYTES:
+            if self._http1.buffered_bytes > self._counted_above_bytes:
                 self._count_requests()
         else:
             self._open(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._cancel_timeout()
-        self._port.request_memory.forget(self)
+        self._is_lost = True
         self._port.request_turns.forget(self)
         self._port.response_room.share_of(self, is_busy=False)
         if self._grpc is not None:
@@ -182,12 +190,6 @@ class AcceptedConnection(Protocol):
         return self._grpc is not None and self._grpc.has_endless_call
 
     @property
-    def request_bytes(self) -> int:
-        """See :class:`~twistedkv.protocols.memory.BufferedConnection`."""
-        protocol = self._grpc or self._http1
-        return 0 if protocol is None else protocol.request_bytes
-
-    @property
     def blocked_bytes(self) -> int:
         """See :class:`~twistedkv.protocols.memory.BufferedConnection`."""
         protocol = self._grpc or self._http1
@@ -205,48 +207,57 @@ class AcceptedConnection(Protocol):
         return self._grpc is not None and self._grpc.has_too_much_unread
 
     @property
-    def data_bytes(self) -> int:
+    def wants_turn(self) -> bool:
         """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
-        return self.request_bytes if self._grpc is None else self._grpc.data_bytes
-
-    @property
-    def held_bytes(self) -> int:
-        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
-        protocol = self._grpc or self._http1
-        return 0 if protocol is None else protocol.held_bytes
-
-    @property
-    def served_bytes(self) -> int:
-        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
-        return self.request_bytes - self.held_bytes if self._grpc is None else self._grpc.served_bytes
+        if self._http1 is not None:
+            return self._http1.request_bytes > STEP_BYTES and not self._http1.is_responding
+        return self._grpc is not None and self._grpc.wants_credit
 
     @property
     def has_input(self) -> bool:
         """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
         return has_input(self.transport.transport)
 
+    def measure_requests(self) -> RequestSizes:
+        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
+        if (grpc := self._grpc) is not None:
+            held_bytes, complete_bytes = grpc.held_bytes + grpc.unparsed_bytes, grpc.complete_bytes
+            promised_bytes = grpc.requests.used_bytes - complete_bytes
+            sizes = RequestSizes(CALL_BYTES * len(grpc.streams), held_bytes, complete_bytes, promised_bytes)
+        else:
+            assert self._http1 is not None
+            size_bytes = self._http1.buffered_bytes
+            sizes = RequestSizes(complete=size_bytes) if self._http1.is_responding else RequestSizes(held=size_bytes)
+        self._counted_above_bytes = sizes.used + STEP_BYTES
+        self._has_large_requests = sizes.data > LARGE_BYTES
+        return sizes
+
     def limit_requests(self, size_bytes: int) -> None:
         """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
-        if self._grpc is not None:
-            self._grpc.share_bytes = min(size_bytes, self._grpc.limits.request_bytes)
-
-    def pause_reading(self) -> None:
-        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
-        self._is_paused = True
-        self.transport.pauseProducing()
-
-    def resume_reading(self) -> None:
-        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
-        self._is_paused = False
+        was_paused, self._is_paused = self._is_paused, not size_bytes
         if self._http1 is not None:
-            self._http1.restart_timeout()
-        self.transport.resumeProducing()
+            self.transport.read_bytes = READ_BYTES if self._http1.request_bytes else self._port.first_read_bytes
+            if self._is_paused or was_paused:
+                self._http1.pause_reading(self._is_paused)
+        elif self._grpc is not None:
+            self._grpc.is_paused = self._is_paused
+            if size_bytes:
+                self._grpc.share_bytes = min(size_bytes, self._grpc.limits.request_bytes)
+                if was_paused:
+                    self._write_batch.mark(self)
 
-    def shed(self, size_bytes: int) -> None:
-        """See :class:`~twistedkv.protocols.memory.BufferedConnection`."""
+    def limit_calls(self, size_bytes: int) -> None:
+        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
         if self._grpc is not None:
-            with self._write_batch:
-                self._grpc.shed(size_bytes)
+            self._grpc.limit_calls(size_bytes)
+
+    def shed(self, size_bytes: int, limit: str) -> None:
+        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
+        with self._write_batch:
+            if self._grpc is not None:
+                self._grpc.shed(size_bytes, limit)
+            elif self._http1 is not None:
+                self._http1.shed(limit)
 
     def close_at_limit(self, limit: str, reason: str) -> None:
         """See :class:`~twistedkv.protocols.memory.BufferedConnection`."""
@@ -254,8 +265,8 @@ class AcceptedConnection(Protocol):
         self.abort()
 
     def _count_requests(self) -> None:
-        self._port.request_turns.count(self)
-        self._port.request_memory.count(self)
+        if not self._is_lost:
+            self._port.request_turns.count(self)
 
     def resume(self) -> None:
         """Process the data that was held back, and resume reading unless the limit is reached again."""
@@ -267,7 +278,7 @@ class AcceptedConnection(Protocol):
         self._timers.watch_deadline(grpc.next_deadline_s)
         if grpc.held:
             self._timers.hold(self)
-        elif not self._is_paused:
+        else:
             self.transport.resumeProducing()
 
     # --- detecting the protocol --------------------------------------------------------------------------------------
@@ -292,6 +303,9 @@ class AcceptedConnection(Protocol):
     def _open_grpc(self, opening: bytes) -> None:
         assert self._port.grpc_factory is not None
         grpc = self._grpc = self._port.grpc_factory(self._peer())
+        self.transport.read_bytes = READ_BYTES
+        if len(self._timers.connections) >= self._port.wide_windows:
+            grpc.limits = _with_default_window(grpc.limits)
         self._limit_responses(grpc)
         self._timers.add(self)
         self.transport.registerProducer(self, True)
@@ -301,6 +315,7 @@ class AcceptedConnection(Protocol):
 
     def _open_http1(self) -> None:
         self._http1 = self._port.http1_factory(self._peer())
+        self._http1.on_answered = self._count_requests
         self._http1.makeConnection(self.transport)
 
     def _peer(self) -> CallPeer:
@@ -358,7 +373,11 @@ class AcceptedConnection(Protocol):
     def _take_admitted(self, grpc: GrpcServerConnection) -> bytes:
         """Take the output of a connection whose calls may be waiting for their turn."""
         self._limit_responses(grpc)
+        if is_counted := self._has_large_requests or bool(grpc.requests.waiting):
+            self._count_requests()
         output = grpc.take_output()
+        if is_counted:
+            self._count_requests()
         self._limit_responses(grpc)
         self._timers.watch_deadline(grpc.check_s)
         return output
@@ -387,8 +406,6 @@ class AcceptedConnection(Protocol):
     def expire(self, now_s: float) -> float:
         """Check the deadlines of calls and of closing; returns when to check again."""
         assert self._grpc is not None
-        if self._is_paused:
-            self._grpc.excuse_client()
         self._grpc.expire(now_s)
         return min(self._grpc.next_deadline_s, self._grpc.check_s)
 
@@ -449,7 +466,13 @@ class HTTPPort:
         write_batch: flushes connections; shared with the code that responds to calls.
         outgoing: other connections that are closed if their certificate is revoked.
         http1_refusal: the response to the holder of a revoked key.
+        account: the memory of the member; by default, there is no limit.
         limits: where to report the limits that clients reach; by default, a new one.
+
+    Attributes:
+        first_read_bytes: how much of an HTTP/1.1 request is read before it may have to wait.
+        wide_windows: with this many HTTP/2 connections, further ones get only the protocol's default window. That
+            bounds what they can send without credit, and costs a larger request one round trip.
     """
 
     def __init__(
@@ -460,7 +483,7 @@ class HTTPPort:
         write_batch: WriteBatch,
         outgoing: Collection[DirectTransport] = (),
         http1_refusal: bytes = HTTP1_REFUSAL,
-        memory: MemoryLimit = UNLIMITED,
+        account: MemoryAccount | None = None,
         limits: LimitLog | None = None,
     ) -> None:
         self.limits = limits or LimitLog(reactor.seconds, _log.warn)
@@ -473,9 +496,13 @@ class HTTPPort:
         self._outgoing = outgoing
         self._http1_refusal = http1_refusal
         self.timers = PortTimers(reactor, write_batch)
-        self.request_memory = RequestMemory(memory)
+        self._account = account = account or MemoryAccount()
+        memory = account.limit
+        self.first_read_bytes = memory.scaled(READ_BYTES)
+        self.wide_windows = WIDE_WINDOWS if memory.hard.size_bytes >= FULL_BUFFERS_BYTES else 0
         self.response_room = ResponseRoom(memory)
-        self.request_turns = RequestTurns(reactor, memory)
+        self.request_turns = RequestTurns(reactor, account)
+        self._account_ends = [account.add(Part.REQUESTS, lambda: self.request_turns.size_bytes)]
         self._state = PortState.LISTENING
         self.handshakes = (
             HandshakeLimiter.for_clients(
@@ -663,10 +690,17 @@ class HTTPPort:
         self._state = TRANSITIONS[self._state][PortState.CLOSED]
         self.timers.stop()
         self.handshakes.stop()
+        for end in self._account_ends:
+            end()
         if self._deadline is not None:
             self._deadline.cancel()
             self._deadline = None
         self._stopped.callback(None)
+
+
+@cache
+def _with_default_window(limits: HTTP2Limits) -> HTTP2Limits:
+    return replace(limits, stream_window_bytes=DEFAULT_WINDOW_BYTES)
 
 
 def _certificates_of(transports: Iterable[object]) -> set[bytes]:

@@ -139,7 +139,7 @@ class Wire:
 class Recorder(Protocol):
     """Records all events. ``reply``, if set, computes the response to received data."""
 
-    request_bytes = blocked_bytes = sent_bytes = 0
+    buffered_bytes = blocked_bytes = sent_bytes = 0
 
     def __init__(self, reply: Callable[[bytes], bytes] | None = None) -> None:
         self.reply = reply

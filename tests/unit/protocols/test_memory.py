@@ -7,9 +7,9 @@ from itertools import count
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.cgroup import FakeCgroup
-from tests.support.protocols.fakes import Recorder, Wire
+from tests.support.protocols.fakes import FakeSocket, Recorder, Wire
 from twistedkv.config.memory import MemoryLimit
+from twistedkv.config.memoryaccount import MemoryAccount, Part
 from twistedkv.protocols import memory, requestturns
 from twistedkv.protocols import port as port_module
 from twistedkv.protocols.grpc.server import GrpcServerConnection
@@ -17,7 +17,7 @@ from twistedkv.protocols.http import NO_FIELDS, CompleteResponse, RequestHead, R
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.hpack import encode_block
 from twistedkv.protocols.http2.limits import CALL_BYTES, HTTP2Limits
-from twistedkv.protocols.httpserver import HTTP1Server
+from twistedkv.protocols.httpserver import REFUSAL_DELAY_S, HTTP1Server
 from twistedkv.protocols.memory import CHECK_INTERVAL_S, STALLED_CHECKS
 from twistedkv.protocols.port import HTTPPort
 from twistedkv.protocols.rpc import CallPeer, MethodTable
@@ -57,8 +57,10 @@ class SizedResponder:
             writer.respond(CompleteResponse(200, NO_FIELDS, bytes(int(self._size))))
 
 
-def h2_head(path: str, stream_id: int = 1, flags: int = frames.END_STREAM) -> bytes:
+def h2_head(path: str, stream_id: int = 1, flags: int = frames.END_STREAM, length: int = 0) -> bytes:
     fields = ((b":method", b"POST"), (b":scheme", b"http"), (b":authority", b"x"), (b":path", path.encode()))
+    if length:
+        fields += ((b"content-length", b"%d" % length),)
     return frames.frame(frames.HEADERS, frames.END_HEADERS | flags, stream_id, encode_block(fields))
 
 
@@ -66,12 +68,18 @@ def h2_request(size_bytes: int) -> bytes:
     return H2_OPENING + h2_head(f"/{size_bytes}")
 
 
+def h2_data(size_bytes: int) -> bytes:
+    return frames.frame(frames.DATA, 0, 1, bytes(10_000)) * (size_bytes // 10_000)
+
+
 def h2_incomplete(size_bytes: int) -> bytes:
-    return H2_OPENING + h2_head("/0", flags=0) + frames.frame(frames.DATA, 0, 1, bytes(10_000)) * (size_bytes // 10_000)
+    return H2_OPENING + h2_head("/0", flags=0) + h2_data(size_bytes)
 
 
-def h2_calls(size_bytes: int) -> bytes:
-    return H2_OPENING + b"".join(h2_head("/never", 2 * number + 1) for number in range(size_bytes // CALL_BYTES))
+def window_of(client: Recorder) -> int:
+    """The window in the first SETTINGS."""
+    size = int.from_bytes(client.received[:3])
+    return dict(frames.parse_settings(bytes(client.received[9 : 9 + size])))[frames.INITIAL_WINDOW_SIZE]
 
 
 def http1_request(size_bytes: int) -> bytes:
@@ -83,18 +91,26 @@ def http1_incomplete(size_bytes: int) -> bytes:
 
 
 class PortCase(SynchronousTestCase):
+    memory_limit = MemoryLimit()
+    request_limit_bytes = LIMIT_BYTES
+
     def setUp(self) -> None:
-        self.patch(memory, "MAX_REQUEST_MEMORY_BYTES", LIMIT_BYTES)
+        self.patch(requestturns, "MAX_REQUEST_MEMORY_BYTES", self.request_limit_bytes)
         self.patch(memory, "MAX_STALLED_BYTES", LIMIT_BYTES)
+        self.account = MemoryAccount(self.memory_limit)
         self.reactor = MemoryReactorClock()
         write_batch = WriteBatch(self.reactor)
         self.site, self.limits = SizedSite(), HTTP2Limits()
         http1 = HTTP1Server(self.reactor, self.site, write_batch)
-        self.port = HTTPPort(self.reactor, self.open_http2, http1.connection, write_batch)
+        self.port = HTTPPort(self.reactor, self.open_http2, http1.connection, write_batch, account=self.account)
         self.port.listen("127.0.0.1", 0, None)
         ((_, self.factory, _, _),) = self.reactor.tcpServers
         self.wires: list[Wire] = []
         self.clients: list[Recorder] = []
+        self.patch(port_module, "has_input", self.has_input)
+
+    def has_input(self, socket: FakeSocket) -> bool:
+        return any(wire.client.wire for wire in self.wires if wire.server is socket)
 
     def open_http2(self, peer: CallPeer) -> GrpcServerConnection:
         return GrpcServerConnection(MethodTable([]), peer, self.limits, LIMIT_BYTES, self.fail, site=self.site)
@@ -114,6 +130,15 @@ class PortCase(SynchronousTestCase):
             wire.pump()
         return [bool(client.lost) for client in self.clients]
 
+    def held(self) -> list[int]:
+        return [each.measure_requests().held for each in self.port.connections()]
+
+    def send(self, wire: Wire, data: bytes) -> None:
+        """Send more, and read from now on."""
+        wire.server.room = LIMIT_BYTES
+        wire.client.write(data)
+        wire.pump()
+
     def wait(self, checks: int, meanwhile: Callable[[], None] = lambda: None) -> None:
         for _ in range(checks):
             meanwhile()
@@ -122,26 +147,48 @@ class PortCase(SynchronousTestCase):
 
 
 class MemoryTests(PortCase):
-    def test_requests(self) -> None:
-        """If no call can be refused, the connection with the most is closed, and not the one that reaches the limit."""
-        for request in (http1_incomplete, h2_calls):
+    def test_incomplete_requests_are_refused(self) -> None:
+        """Those of the connection with the most, which stays open, and not the one that reaches the limit."""
+        for request in (http1_incomplete, h2_incomplete):
             with self.subTest(request.__name__):
                 self.setUp()
-                for size_bytes in (200_000, 500_000, 200_000):
+                for size_bytes in (200_000, 500_000, 200_000, 200_000):
                     self.connect(request(size_bytes))
-                self.assertEqual(self.closed(), [False, False, False])
-                self.connect(request(200_000))
-                self.assertEqual(self.closed(), [False, True, False, False])
-                self.assertApproximates(self.port.request_memory.size_bytes, 600_000, 20_000)
+                self.assertEqual((self.held(), self.closed()), ([200_000, 0, 200_000, 200_000], 4 * [False]))
                 self.assertEqual(self.port.limits.counts, {"open_requests": 1})
 
-    def test_incomplete_calls_are_refused(self) -> None:
-        """Those of the connection with the most, which stays open."""
-        for size_bytes in (200_000, 500_000, 200_000, 200_000):
-            self.connect(h2_incomplete(size_bytes))
-        self.assertEqual(self.closed(), 4 * [False])
-        self.assertEqual([each.held_bytes for each in self.port.connections()], [200_000, 0, 200_000, 200_000])
-        self.assertEqual(self.port.limits.counts, {"open_requests": 1})
+    def test_a_refused_upload_gets_its_response_at_its_end(self) -> None:
+        wire = self.connect(http1_incomplete(2 * LIMIT_BYTES))
+        self.send(wire, b"!")
+        self.reactor.advance(REFUSAL_DELAY_S)
+        self.closed()
+        self.assertIn(b" 429 ", self.clients[0].received)
+
+    def test_small_incomplete_requests_add_up(self) -> None:
+        head = b"GET /0 HTTP/1.1\r\nHost: " + 10_000 * b"x"
+        for request in (http1_incomplete(10_000), h2_incomplete(10_000), head):
+            with self.subTest(request[:10]):
+                self.setUp()
+                for _ in range(150):
+                    self.connect(request)
+                self.assertApproximates(sum(self.held()), 0.75 * LIMIT_BYTES, 0.25 * LIMIT_BYTES)
+
+    def test_calls_leave_room_for_others(self) -> None:
+        """Calls that have begun cannot be refused, so new ones are."""
+        for _ in range(2):
+            wire = self.connect(H2_OPENING)
+            for number in range(LIMIT_BYTES // CALL_BYTES):
+                self.send(wire, h2_head("/never", 2 * number + 1))
+        first, second = (each.measure_requests().calls for each in self.port.connections())
+        self.assertApproximates(first, LIMIT_BYTES * 3 // 4, CALL_BYTES)
+        self.assertApproximates(second, LIMIT_BYTES * 3 // 16, CALL_BYTES)
+        self.assertEqual(self.closed(), [False, False])
+
+    def test_only_the_first_connections_get_a_wide_window(self) -> None:
+        self.port.wide_windows = 1
+        for _ in range(2):
+            self.send(self.connect(H2_OPENING), b"")
+        self.assertEqual(list(map(window_of, self.clients)), [self.limits.stream_window_bytes, 65_535])
 
     def test_completed_requests_do_not_count(self) -> None:
         """Completed requests do not count towards the limit, although their connections stay open."""
@@ -234,50 +281,46 @@ class MemoryTests(PortCase):
         self.assertIsNotNone(self.factory.buildProtocol(None))
 
 
-class CgroupTests(PortCase):
-    """Requests may have 4 MB, and at least 500 kB while the cgroup is nearly full."""
+class AccountTests(PortCase):
+    """Requests may have 4 MB, and at least 500 kB."""
 
-    def setUp(self) -> None:
-        super().setUp()
-        self.patch(memory, "MAX_REQUEST_MEMORY_BYTES", 32 * LIMIT_BYTES)
-        self.patch(memory, "_MEASURED_EVERY_BYTES", 1)
-        self.cgroup = FakeCgroup(256 << 20)
-        self.port.request_memory = memory.RequestMemory(self.cgroup.limit)
+    memory_limit = MemoryLimit(256 << 20, "ulimit -d")
+    request_limit_bytes = 32 * LIMIT_BYTES
 
-    def held(self) -> list[int]:
-        return [each.held_bytes for each in self.port.connections()]
+    def test_requests_get_half_of_what_is_left(self) -> None:
+        for free_bytes, held in ((4 * LIMIT_BYTES, [400_000, 300_000]), (0, [0, 300_000])):
+            with self.subTest(free_bytes=free_bytes):
+                self.setUp()
+                self.account.add(Part.KEYS, partial(int, self.account.room_bytes - free_bytes))
+                for size_bytes in (400_000, 300_000):
+                    self.connect(http1_incomplete(size_bytes))
+                self.wait(1)
+                self.assertEqual((self.held(), self.closed()), (held, [False, False]))
 
-    def test_calls_are_refused_only_without_the_reserve(self) -> None:
-        """As many as make up for what is lacking, beginning with the largest connection."""
-        self.cgroup.free_bytes = memory.RESERVE_BYTES
-        for size_bytes in (300_000, 900_000, 300_000):
-            self.connect(h2_incomplete(size_bytes))
-        self.assertEqual(self.held(), [300_000, 900_000, 300_000])
-        self.cgroup.free_bytes -= 1
-        self.connect(h2_incomplete(130_000))
-        self.assertEqual((self.held(), self.closed()), ([300_000, 0, 300_000, 130_000], 4 * [False]))
+    def test_the_account_returns_to_zero(self) -> None:
+        for request in (http1_incomplete(60_000), h2_incomplete(60_000), http1_request(500_000), h2_request(500_000)):
+            self.connect(request)
+        self.wait(1)
+        self.assertApproximates(self.account.used_bytes(Part.REQUESTS), 120_000, 10_000)
+        for wire in self.wires:
+            wire.client.abortConnection()
+        self.closed()
+        self.assertEqual(self.account.used_bytes(), 0)
 
-    def test_full_cgroup(self) -> None:
-        """A large request is still served, and no connection is closed."""
-        self.cgroup.free_bytes = 0
-        self.connect(h2_incomplete(400_000))
-        self.assertEqual(self.held(), [400_000])
-        self.connect(h2_incomplete(200_000))
-        self.assertEqual(self.held(), [0, 200_000])
-        for _ in range(2):
-            self.connect(http1_incomplete(600_000))
-        self.assertEqual(self.closed(), 4 * [False])
+    def test_the_window_is_small_from_the_start(self) -> None:
+        self.send(self.connect(H2_OPENING), b"")
+        self.assertEqual(window_of(self.clients[0]), 65_535)
 
 
 class TurnTests(PortCase):
-    """Two connections are read at a time, once the requests exceed 300 kB."""
+    """Two connections continue at a time, once the requests exceed 300 kB."""
+
+    request_limit_bytes = 100 * LIMIT_BYTES
 
     def setUp(self) -> None:
         self.patch(requestturns, "PAUSE_BYTES", 300_000)
         self.patch(requestturns, "TURNS", 2)
         super().setUp()
-        self.port.request_memory = memory.RequestMemory()
-        self.port.request_memory._limit_bytes = 100 * LIMIT_BYTES
 
     def upload(self, path: bytes = b"/0") -> Wire:
         wire = self.connect(http1_incomplete(LIMIT_BYTES).replace(b"/0", path, 1) + b"!")
@@ -285,8 +328,8 @@ class TurnTests(PortCase):
         return wire
 
     def run_for(self, seconds: float) -> None:
-        for _ in range(round(seconds / requestturns.CHECK_S)):
-            self.reactor.advance(requestturns.CHECK_S)
+        for _ in range(round(seconds / requestturns.TURN_CHECK_S)):
+            self.reactor.advance(requestturns.TURN_CHECK_S)
             self.closed()
 
     def answered(self) -> list[bool]:
@@ -294,54 +337,88 @@ class TurnTests(PortCase):
 
     def test_uploads_wait_in_their_sockets(self) -> None:
         for _ in range(10):
-            self.upload()
-        self.assertLess(sum(each.request_bytes for each in self.port.connections()), 3 * LIMIT_BYTES)
-        self.run_for(1)
+            self.upload(b"/later")
+        self.assertLess(self.port.request_turns.size_bytes, 3 * LIMIT_BYTES)
+        for _ in range(10):
+            self.site.writers.pop().respond(CompleteResponse(200, NO_FIELDS, b""))
+            self.reactor.advance(0)
+            self.closed()
         self.assertEqual((self.answered(), self.closed()), (10 * [True], 10 * [False]))
         self.assertEqual(self.port.request_turns.size_bytes, 0)
 
+    def begin_h2_uploads(self, count: int) -> Callable[[], list[bool]]:
+        """Each has used its window. Returns a function that tells which have got credit."""
+        self.port.wide_windows = 0
+        for _ in range(count):
+            self.send(self.connect(H2_OPENING), h2_head("/0", flags=0, length=LIMIT_BYTES) + h2_data(60_000))
+        self.closed()
+        credit = frames.window_update(1, LIMIT_BYTES)[:9]
+        return lambda: [credit in client.received for client in self.clients]
+
+    def test_http2_waits_for_credit_and_is_still_read(self) -> None:
+        has_credit = self.begin_h2_uploads(10)
+        self.assertEqual(has_credit(), 3 * [True] + 7 * [False])
+        self.send(self.wires[5], h2_head("/later", 3))
+        self.assertEqual(len(self.site.writers), 1)
+
+    def test_the_oldest_and_the_newest_get_the_next_turns(self) -> None:
+        has_credit = self.begin_h2_uploads(10)
+        self.run_for(2 * requestturns.TURN_CHECK_S)
+        self.assertEqual(has_credit(), 4 * [True] + 5 * [False] + [True])
+
     def test_fewer_turns_under_a_memory_limit(self) -> None:
-        """At an eighth of the limit for full buffers, 32 turns become four."""
-        self.patch(requestturns, "TURNS", 32)
-        self.patch(requestturns, "PAUSE_BYTES", 8 * 300_000)
-        self.port.request_turns = requestturns.RequestTurns(self.reactor, MemoryLimit(256 << 20, "cgroup"))
-        for _ in range(10):
-            self.upload()
-        before = self.answered().count(True)
-        self.run_for(requestturns.CHECK_S)
-        self.assertEqual(self.answered().count(True) - before, 4)
+        """At a quarter of the limit for full buffers, eight turns become two."""
+        self.memory_limit = MemoryLimit(512 << 20, "ulimit -d")
+        self.setUp()
+        self.patch(requestturns, "TURNS", 8)
+        self.patch(requestturns, "PAUSE_BYTES", 4 * 300_000)
+        self.assertEqual(self.begin_h2_uploads(10)().count(True), 1 + 2)
+
+    def test_a_client_that_keeps_sending_is_not_stalled(self) -> None:
+        wire = self.connect(http1_incomplete(LIMIT_BYTES)[:500_000])
+        for _ in range(3 * requestturns.STALLED_CHECKS):
+            self.send(wire, b"x")
+            self.run_for(1)
+        self.assertEqual((self.closed(), self.port.limits.counts), ([False], {}))
 
     def test_uploads_wait_for_a_slow_member(self) -> None:
         """Meanwhile no client counts as stalled, and small requests are served."""
         for _ in range(10):
             self.upload(b"/later")
         self.connect(http1_request(1)).server.room = LIMIT_BYTES
-        self.run_for(requestturns.STALLED_S + 1)
+        self.run_for(requestturns.STALLED_CHECKS + 1)
         self.assertLess(len(self.site.writers), 7)
         self.assertEqual((self.answered()[-1], self.closed()), (True, 11 * [False]))
 
     def test_stalled_uploads_delay_others_only_briefly(self) -> None:
-        """They are closed only while the memory is short."""
+        """They are refused only while the memory is short."""
         for request in (http1_incomplete, h2_incomplete):
             with self.subTest(request.__name__):
                 self.setUp()
                 self.connect(request(250_000))
-                self.run_for(2 * requestturns.STALLED_S)
-                self.assertEqual(self.closed(), [False])
+                self.run_for(2 * requestturns.STALLED_CHECKS)
+                self.assertEqual(self.held(), [250_000])
                 for _ in range(5):
                     self.connect(request(500_000))
                 self.upload()
                 self.run_for(1)
                 self.assertTrue(self.answered()[-1])
-                self.run_for(requestturns.STALLED_S)
-                self.assertEqual(self.closed(), 6 * [True] + [False])
+                self.run_for(requestturns.STALLED_CHECKS + 1)
+                self.assertEqual(self.held(), 7 * [0])
                 self.assertEqual(self.port.limits.counts, {"incomplete_requests": 6})
 
     def test_other_frames_are_no_progress(self) -> None:
         wire = self.connect(h2_incomplete(500_000))
-        for _ in range(round(requestturns.STALLED_S) + 2):
+        for _ in range(requestturns.STALLED_CHECKS + 2):
             wire.client.write(3 * frames.frame(0x77, 0, 0, bytes(10_000)))
             self.run_for(1)
+        self.assertEqual(self.port.limits.counts, {"incomplete_requests": 1})
+
+    def test_a_stalled_connection_is_closed_if_nothing_can_be_refused(self) -> None:
+        """This client has pipelined requests, and does not read."""
+        self.connect(http1_request(LIMIT_BYTES) + bytes(60_000))
+        self.patch(requestturns, "PAUSE_BYTES", 1)
+        self.run_for(requestturns.STALLED_CHECKS + 2)
         self.assertEqual(self.closed(), [True])
 
     def test_slow_senders_do_not_delay_others(self) -> None:

@@ -273,7 +273,7 @@ class ClientPorts(Collector):
             self._ports[purpose].replace_protocols(http2, http1)
             return
         port = self._ports[purpose] = HTTPPort(
-            self._reactor, http2, http1, self._write_batch, memory=self._memory.limit, limits=self._limit_log
+            self._reactor, http2, http1, self._write_batch, account=self._memory, limits=self._limit_log
         )
         # For each address, whether its URLs use TLS. An address may be used both with and without TLS.
         schemes: dict[tuple[str, int, bool], set[bool]] = {}

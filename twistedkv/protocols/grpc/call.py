@@ -194,6 +194,11 @@ class GrpcCall(Call, ServerStream):
         reader.feed(data)
         self._deliver(reader)
 
+    @property
+    def is_established(self) -> bool:
+        """Whether the client sends a stream, such as a watch or renewals, and no large message of it is incomplete."""
+        return not self.request.whole and self._held_bytes <= SMALL_BYTES
+
     def ask_for_data(self) -> None:
         reader = self.reader
         if reader is not None and not self._paused:

@@ -40,6 +40,7 @@ THROTTLED_S: Final = 1.0  # The window stays low for at least this long, because
 LARGE_RESPONSES: Final = 4  # This many responses of any size fit into a limit, because reading one may take long.
 
 _LOCKING_PATHS: Final = tuple(path for method in (LOCK, CAMPAIGN) for path in (method.path, *method.json_paths))
+_MIN_CALLS: Final = 8  # A connection may always have this many calls.
 _MIN_WRITE_ROOM_BYTES: Final = 1 << 20
 _STREAM_CREDIT_BYTES: Final = 64 << 10  # While throttled, a stream of small messages gets this much at a time.
 
@@ -55,6 +56,8 @@ class CallConnection(ServerConnection[GrpcRequest]):
         held_bytes: the buffered data of incomplete requests and paused calls.
         requests: the requests above ``SMALL_BYTES`` that are complete, or have got credit.
         share_bytes: the limit for those requests. The port lowers it.
+        is_paused: whether the port withholds the credit for further requests.
+        max_calls: further calls are refused.
         reads, writes: the room that is reserved for their responses. The port lowers these limits, too.
         is_sharing: whether :meth:`admit` has to be called before output is taken, and :meth:`release` when a call ends.
         check_s: when :meth:`check_progress` has to be called.
@@ -75,6 +78,8 @@ class CallConnection(ServerConnection[GrpcRequest]):
         self.held_bytes = 0
         self.requests = Shares(limits.request_bytes)
         self.share_bytes = limits.request_bytes
+        self.is_paused = False
+        self.max_calls = limits.concurrent_streams
         self.reads = Shares(limits.read_response_bytes)
         self.writes = Shares(limits.write_response_bytes)
         self._complete = Shares(0)  # The requests above SMALL_BYTES that are complete.
@@ -90,12 +95,26 @@ class CallConnection(ServerConnection[GrpcRequest]):
     @property
     def request_bytes(self) -> int:
         """The approximate memory of the requests and open calls."""
-        return self.held_bytes + self._complete.used_bytes + CALL_BYTES * len(self.streams)
+        return self.held_bytes + self._complete.used_bytes + CALL_BYTES * len(self.streams) + self.unparsed_bytes
 
     @property
-    def data_bytes(self) -> int:
-        """The size of the requests, as far as they were received."""
-        return self.held_bytes + self._complete.used_bytes
+    def unparsed_bytes(self) -> int:
+        """The size of an incomplete frame and header block."""
+        return len(self._partial) if self._block is None else len(self._partial) + len(self._block)
+
+    @property
+    def complete_bytes(self) -> int:
+        """The size of the requests above ``SMALL_BYTES`` whose response is not sent yet."""
+        return self._complete.used_bytes
+
+    @property
+    def wants_credit(self) -> bool:
+        """Whether a request waits that would get credit unless the connection is paused."""
+        return self.requests.can_admit_below(self._credit_limit_bytes)
+
+    @property
+    def _credit_limit_bytes(self) -> int:
+        return sys.maxsize if self._now_s < self._unthrottled_until_s else self.share_bytes
 
     @property
     def served_bytes(self) -> int:
@@ -148,14 +167,9 @@ class CallConnection(ServerConnection[GrpcRequest]):
         self._complete.take(stream, size_bytes)
         self._throttle_if_full()
 
-    def shed(self, size_bytes: int) -> None:
-        """Free about this much by refusing the newest calls that are incomplete, or wait for room."""
-        until_bytes = self.request_bytes - size_bytes
-        for stream in reversed(list(self.streams.values())):
-            if self.request_bytes <= until_bytes:
-                break
-            if isinstance(stream, ServerStream) and (not stream.remote_closed or self._waits_for_room(stream)):
-                stream.refuse(caused_by("open_requests", TooManyRequestsError()))
+    def limit_calls(self, size_bytes: int) -> None:
+        """Refuse new calls while the open ones need this much without their data."""
+        self.max_calls = min(max(size_bytes // CALL_BYTES, _MIN_CALLS), self.limits.concurrent_streams)
 
     def _grant(self, stream: ServerStream, increment: int) -> None:
         if increment > 0:
@@ -230,7 +244,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
 
     def admit(self) -> None:
         """Let waiting calls continue, as far as there is room."""
-        self.requests.limit_bytes = sys.maxsize if self._now_s < self._unthrottled_until_s else self.share_bytes
+        self.requests.limit_bytes = 0 if self.is_paused else self._credit_limit_bytes
         for shares in self._all_shares():
             shares.admit()
         if self.requests.waiting or self.writes.waiting:
@@ -247,13 +261,9 @@ class CallConnection(ServerConnection[GrpcRequest]):
         """Ask for another turn if sending has made room."""
         if self.requests.can_admit or self.reads.can_admit or self.writes.can_admit:
             self.signal()
-        elif not (self.requests.sizes or self.uses_room or self._unread.sizes):
+        elif not (self.requests.sizes or self.requests.waiting or self.uses_room or self._unread.sizes):
             self.admit()
             self.is_sharing = self._throttled_s is not None
-
-    def excuse_client(self) -> None:
-        """Record that the client cannot use its credit, because the connection is not read."""
-        self._unused_credit_checks = 0
 
     def check_progress(self, now_s: float) -> None:
         """Stop throttling if the requests that have their turn do not complete, or do not end."""

@@ -9,7 +9,7 @@ in one step. All other frames are handled one by one in :class:`~twistedkv.proto
 from math import inf
 from typing import Final
 
-from twistedkv.errors import Code, RPCError, StoppedError
+from twistedkv.errors import Code, RPCError, StoppedError, TooManyRequestsError
 from twistedkv.pb.methods import ENDLESS_PATHS
 from twistedkv.protocols.grpc.call import GrpcCall
 from twistedkv.protocols.grpc.connection import CallConnection
@@ -111,6 +111,16 @@ class GrpcServerConnection(CallConnection):
             if isinstance(stream, GrpcCall):
                 stream.interrupt(StoppedError())
 
+    def shed(self, size_bytes: int, limit: str) -> None:
+        """Free about this much by refusing the newest calls that are incomplete, or wait for room."""
+        until_bytes = self.request_bytes - size_bytes
+        for stream in reversed(list(self.streams.values())):
+            if self.request_bytes <= until_bytes:
+                break
+            is_incomplete = not (stream.remote_closed or (isinstance(stream, GrpcCall) and stream.is_established))
+            if isinstance(stream, ServerStream) and (is_incomplete or self._waits_for_room(stream)):
+                stream.refuse(caused_by(limit, TooManyRequestsError()))
+
     def _end_if_endless(self, call: GrpcCall) -> None:
         """End a call that would outlast the connection, so that its client continues on another one.
 
@@ -143,7 +153,6 @@ class GrpcServerConnection(CallConnection):
 
     def _take_whole(self, data: bytes, at: int, end: int) -> int:
         streams = self.streams
-        limits = self.limits
         observer = self.observer
         arrived = 0
         while end - at >= WHOLE.size:
@@ -156,7 +165,7 @@ class GrpcServerConnection(CallConnection):
                     flags != END_HEADERS
                     or not self._last_id < stream_id <= self._final_id
                     or not stream_id & 1
-                    or len(streams) >= limits.concurrent_streams
+                    or len(streams) >= self.max_calls
                     or (self.flow.unsent_bytes and self.has_too_much_unread)
                     or word >> 8 > frames.DEFAULT_FRAME_BYTES
                 ):
@@ -269,7 +278,10 @@ class GrpcServerConnection(CallConnection):
             call.data_received(b"")
 
     def _refuses(self, stream: ServerStream) -> bool:
-        """Refuse a new call if the client has not read the responses to earlier ones. Returns whether it is refused."""
+        """Refuse a new call if too many are open, or their responses are unread. Returns whether it is refused."""
+        if len(self.streams) > self.max_calls:
+            stream.refuse(caused_by("open_requests", TooManyRequestsError()))
+            return True
         if not self.has_too_much_unread:
             return False
         self.count_points(SILENT_POINTS)

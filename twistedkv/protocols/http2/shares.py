@@ -32,7 +32,11 @@ class Shares:
     @property
     def can_admit(self) -> bool:
         """Whether :meth:`admit` would give a stream its share."""
-        return bool(self.waiting) and self.used_bytes - self._released_bytes < self.limit_bytes
+        return bool(self.waiting) and self.can_admit_below(self.limit_bytes)
+
+    def can_admit_below(self, limit_bytes: int) -> bool:
+        """Whether it would do so with another limit."""
+        return bool(self.waiting) and self.used_bytes - self._released_bytes < limit_bytes
 
     def ask(self, stream: HTTP2Stream, size_bytes: int, admitted: Callable[[], None]) -> None:
         """Call ``admitted`` when the stream has its share; at once if it has one already."""

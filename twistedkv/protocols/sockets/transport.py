@@ -136,6 +136,7 @@ class DirectTransport(Protocol):
 
     Attributes:
         sender: the other end. At first only its address is known.
+        read_bytes: the most that the poller reads at a time.
     """
 
     negotiatedProtocol: bytes | None = None  # The protocol that ALPN has selected.
@@ -154,6 +155,7 @@ class DirectTransport(Protocol):
         poller: Poller | None = None,
     ) -> None:
         self.sender = ConnectionClient(MEMBER)
+        self.read_bytes = READ_BYTES
         self._inner = inner
         self._clock = clock
         self._on_closed = on_closed
@@ -249,7 +251,7 @@ class DirectTransport(Protocol):
     def receive(self) -> bytes:
         """Read once. At the end of the stream Twisted takes over, reads it again and closes the connection."""
         try:
-            data = self._recv(READ_BYTES)
+            data = self._recv(self.read_bytes)
         except BlockingIOError, InterruptedError:
             return b""
         except OSError:

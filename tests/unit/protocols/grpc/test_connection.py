@@ -16,7 +16,7 @@ from twistedkv.protocols.grpc.connection import (
     THROTTLED_S,
     UNUSED_CREDIT_CHECKS,
 )
-from twistedkv.protocols.http2.limits import SMALL_BYTES, HTTP2Limits
+from twistedkv.protocols.http2.limits import CALL_BYTES, SMALL_BYTES, HTTP2Limits
 from twistedkv.protocols.rpc import MethodTable, ServerMethod
 
 LARGE = 30_000
@@ -136,7 +136,7 @@ class RequestTests(BurstCase):
         for _ in range(60):
             self.client.send_body(self.client.open(PUT), framed(bytes(LARGE))[:1000])
         self.client.pump()
-        self.assertEqual(self.client.server.data_bytes, 60_000)
+        self.assertEqual(self.client.server.held_bytes, 60_000)
 
     def test_calls_that_last_lose_their_turn(self) -> None:
         self.burst()
@@ -165,13 +165,25 @@ class RequestTests(BurstCase):
         self.assertEqual(self.statuses(streams[2:]), {(0, "")})
 
     def test_shed(self) -> None:
-        """The newest calls that have not begun are refused."""
+        """The newest calls that have not begun are refused, but not a stream of small messages."""
         streams = self.burst()
-        self.client.server.shed(1)
+        renewals = self.client.open(WATCH)
+        self.client.pump()
+        self.client.server.shed(1, "open_requests")
+        self.client.send_body(renewals, framed(b"renew"))
         self.client.pump()
         self.answer_all()
         self.assertEqual(self.statuses(streams[:-1]), {(0, "")})
         self.assertEqual(self.statuses(streams[-1:]), {(TooManyRequestsError.code, TooManyRequestsError.text)})
+        self.assertEqual(self.client.service.messages, [b"renew"])
+
+    def test_calls_beyond_the_limit_are_refused(self) -> None:
+        self.client.server.limit_calls(10 * CALL_BYTES)
+        streams = [self.client.send(LATER, b"") for _ in range(12)]
+        self.client.pump()
+        self.answer_all()
+        self.assertEqual(self.statuses(streams[:10]), {(0, "")})
+        self.assertEqual(self.statuses(streams[10:]), {(TooManyRequestsError.code, TooManyRequestsError.text)})
 
 
 class ResponseTests(BurstCase):
