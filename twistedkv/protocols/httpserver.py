@@ -18,6 +18,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.errors import TooManyRequestsError
 from twistedkv.protocols.http import (
     STATUS_LINES,
@@ -97,7 +98,9 @@ class HTTP1Server:
         write_batch: collects the output of a reactor turn, so that each connection writes only once.
     """
 
-    def __init__(self, clock: IReactorTime, site: Site, write_batch: WriteBatch) -> None:
+    def __init__(
+        self, clock: IReactorTime, site: Site, write_batch: WriteBatch, memory: MemoryLimit = UNLIMITED
+    ) -> None:
         self.clock = clock
         self.site = site
         self.write_batch = write_batch
@@ -105,6 +108,7 @@ class HTTP1Server:
         self.known: dict[bool, dict[bytes, Known]] = {False: {}, True: {}}
         # The parsed heads that serve any target, by whether TLS is used and by the bytes before and after the target.
         self._alike: dict[tuple[bool, bytes, bytes], Known] = {}
+        self._max_known_bytes = memory.scaled(MAX_CACHE_BYTES)
         self._known_bytes = 0  # The memory that both caches take.
         self._open: dict[HTTP1Connection, None] = {}  # The connections whose timeouts are checked.
         self._timeout_check: IDelayedCall | None = None
@@ -162,7 +166,7 @@ class HTTP1Server:
         if len(block) <= _MAX_CACHED_HEAD_BYTES:
             size = _HEAD_BYTES + len(block) + _FIELD_BYTES * len(head.fields)
             self._known_bytes += size
-            if self._known_bytes > MAX_CACHE_BYTES:
+            if self._known_bytes > self._max_known_bytes:
                 for known in self.known.values():
                     known.clear()
                 self._alike.clear()

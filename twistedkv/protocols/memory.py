@@ -5,7 +5,7 @@ from typing import Final, NamedTuple, Protocol
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-from twistedkv.config.memory import UNLIMITED, MemoryLimit
+from twistedkv.config.memoryaccount import MemoryAccount
 
 # If the requests of all clients need more memory than this, calls of the largest connection are refused.
 MAX_REQUEST_MEMORY_BYTES: Final = 512 << 20
@@ -36,53 +36,47 @@ class BufferedConnection(Protocol):
         """Close the connection at once, and report it."""
 
 
-class ResponseRoom:
-    """Divides the room for responses that can wait to be built among the connections that use it."""
-
-    def __init__(self, memory: MemoryLimit = UNLIMITED) -> None:
-        self._size_bytes = memory.scaled(SHARED_RESPONSE_BYTES)
-        self._busy: set[BufferedConnection] = set()
-
-    def share_of(self, connection: BufferedConnection, *, is_busy: bool) -> int:
-        """Record whether a connection uses the room, and return how much it may have until the next call."""
-        if not is_busy:
-            self._busy.discard(connection)
-            return UNCOUNTED_BYTES
-        self._busy.add(connection)
-        return max(self._size_bytes // len(self._busy), UNCOUNTED_BYTES)
-
-
 class _Backlog(NamedTuple):
     size_bytes: int
     sent_bytes: int  # See BufferedConnection.
     stalled_checks: int  # The number of checks in a row at which nothing more had been sent.
 
 
-class StalledOutput:
-    """Limits the memory of responses to clients that have stopped reading, by closing the largest connections.
+class ResponseMemory:
+    """Divides the room for responses among the connections, and closes the largest ones that have stopped reading.
 
-    Clients that read do not count. A large event for a thousand watchers is in memory once, but would count a thousand
+    Clients that read are not closed. A large event for a thousand watchers is in memory once, but counts a thousand
     times. The last stalled client may keep a few responses, because a single response may have any size.
 
     Args:
         connections: returns the open connections.
-
-    Attributes:
-        size_bytes: the unread output of the stalled clients, after the last check.
     """
 
     def __init__(
-        self,
-        clock: IReactorTime,
-        connections: Callable[[], Collection[BufferedConnection]],
-        memory: MemoryLimit = UNLIMITED,
+        self, clock: IReactorTime, connections: Callable[[], Collection[BufferedConnection]], account: MemoryAccount
     ) -> None:
-        self._limit_bytes = memory.scaled(MAX_STALLED_BYTES)
-        self.size_bytes = 0
         self._clock = clock
         self._connections = connections
+        self._account = account
+        self._room_bytes = account.allowance(SHARED_RESPONSE_BYTES, 0)
+        self._busy: dict[BufferedConnection, int] = {}  # The room that each connection has reserved.
+        self._reserved_bytes = 0
         self._backlogs: dict[BufferedConnection, _Backlog] = {}
+        self._unread_bytes = 0  # The size of the backlogs beyond their reserved room, at the last check.
         self._timer: IDelayedCall | None = None
+
+    def size_bytes(self) -> int:
+        """The reserved room, and other output that waits for its client."""
+        return self._reserved_bytes + self._unread_bytes
+
+    def share_of(self, connection: BufferedConnection, reserved_bytes: int, *, is_busy: bool) -> int:
+        """Record how much of the room a connection uses, and return how much it may have until the next call."""
+        self._reserved_bytes -= self._busy.pop(connection, 0)
+        if not is_busy:
+            return UNCOUNTED_BYTES
+        self._busy[connection] = reserved_bytes
+        self._reserved_bytes += reserved_bytes
+        return max(self._room_bytes // len(self._busy), UNCOUNTED_BYTES)
 
     def start(self) -> None:
         """Check regularly, unless that is done already."""
@@ -91,7 +85,7 @@ class StalledOutput:
 
     def stop(self) -> None:
         """Stop checking, because there are no connections."""
-        self.size_bytes = 0
+        self._unread_bytes = 0
         self._backlogs = {}
         if self._timer is not None:
             self._timer.cancel()
@@ -99,23 +93,23 @@ class StalledOutput:
 
     def _check(self) -> None:
         self._timer = self._clock.callLater(CHECK_INTERVAL_S, self._check)
-        self._backlogs = {
-            connection: self._backlog_of(connection)
-            for connection in self._connections()
-            if connection.blocked_bytes > UNCOUNTED_BYTES
-        }
+        blocked = {each: size for each in self._connections() if (size := each.blocked_bytes)}
+        self._unread_bytes = sum(max(size - self._busy.get(each, 0), 0) for each, size in blocked.items())
+        self._room_bytes = self._account.allowance(SHARED_RESPONSE_BYTES, self._reserved_bytes)
+        self._backlogs = {each: self._backlog_of(each) for each, size in blocked.items() if size > UNCOUNTED_BYTES}
         stalled = {
             connection: backlog.size_bytes
             for connection, backlog in self._backlogs.items()
             if backlog.stalled_checks >= STALLED_CHECKS
         }
-        self.size_bytes = sum(stalled.values())
+        stalled_bytes = sum(stalled.values())
+        limit_bytes = self._account.allowance(MAX_STALLED_BYTES, stalled_bytes)
         largest_first = sorted(stalled, key=stalled.__getitem__, reverse=True)
         for connection in largest_first:
             is_spared = connection is largest_first[-1] and not connection.has_too_much_unread
-            if self.size_bytes <= self._limit_bytes or is_spared:
+            if stalled_bytes <= limit_bytes or is_spared:
                 break
-            self.size_bytes -= stalled[connection]
+            stalled_bytes -= stalled[connection]
             connection.close_at_limit("unread_responses", f"the client does not read {stalled[connection]} bytes")
 
     def _backlog_of(self, connection: BufferedConnection) -> _Backlog:

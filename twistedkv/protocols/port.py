@@ -38,7 +38,7 @@ from twistedkv.protocols.http2.frames import DEFAULT_WINDOW_BYTES, PREFACE, Erro
 from twistedkv.protocols.http2.limits import CALL_BYTES, HTTP2Limits
 from twistedkv.protocols.httpserver import HTTP1Connection
 from twistedkv.protocols.limitlog import CLOSED_CONNECTION, LimitLog
-from twistedkv.protocols.memory import ResponseRoom, StalledOutput
+from twistedkv.protocols.memory import ResponseMemory
 from twistedkv.protocols.porttimers import PortTimers
 from twistedkv.protocols.requestturns import LARGE_BYTES, STEP_BYTES, RequestSizes, RequestTurns
 from twistedkv.protocols.rpc import CallPeer
@@ -67,6 +67,9 @@ SILENCE_TIMEOUT_S: Final = 10.0
 STOP_TIMEOUT_S: Final = 1.0
 BACKLOG: Final = MAX_PENDING_HANDSHAKES  # The kernel lowers this to net.core.somaxconn.
 MAX_CONNECTIONS: Final = 65_536  # The limit for one port. Further connections are closed at once.
+CONNECTION_BYTES: Final = 6 << 10  # The memory of a connection. HTTP/2 doubles it.
+TLS_BYTES: Final = 34 << 10  # TLS adds this much, from the handshake on,
+TLS_BUFFER_BYTES: Final = 96 << 10  # and this much once it has carried a large message.
 WIDE_WINDOWS: Final = 32  # See HTTPPort.
 
 _log = Logger()
@@ -156,7 +159,7 @@ class AcceptedConnection(Protocol):
         self._cancel_timeout()
         self._is_lost = True
         self._port.request_turns.forget(self)
-        self._port.response_room.share_of(self, is_busy=False)
+        self._port.responses.share_of(self, 0, is_busy=False)
         if self._grpc is not None:
             self._timers.remove(self)
             with self._write_batch:  # Cancelling calls may cause output on other connections.
@@ -212,6 +215,13 @@ class AcceptedConnection(Protocol):
         if self._http1 is not None:
             return self._http1.request_bytes > STEP_BYTES and not self._http1.is_responding
         return self._grpc is not None and self._grpc.wants_credit
+
+    @property
+    def is_served(self) -> bool:
+        """See :class:`~twistedkv.protocols.requestturns.SendingConnection`."""
+        if self._http1 is not None:
+            return self._http1.is_responding and not self._http1.blocked_bytes
+        return self._grpc is not None and self._grpc.served_bytes > 0
 
     @property
     def has_input(self) -> bool:
@@ -373,18 +383,17 @@ class AcceptedConnection(Protocol):
     def _take_admitted(self, grpc: GrpcServerConnection) -> bytes:
         """Take the output of a connection whose calls may be waiting for their turn."""
         self._limit_responses(grpc)
-        if is_counted := self._has_large_requests or bool(grpc.requests.waiting):
+        if is_waiting := bool(grpc.requests.waiting):
             self._count_requests()
         output = grpc.take_output()
-        if is_counted:
+        if is_waiting or (self._has_large_requests and grpc.request_bytes + STEP_BYTES < self._counted_above_bytes):
             self._count_requests()
         self._limit_responses(grpc)
         self._timers.watch_deadline(grpc.check_s)
         return output
 
     def _limit_responses(self, grpc: GrpcServerConnection) -> None:
-        share_bytes = self._port.response_room.share_of(self, is_busy=grpc.uses_room)
-        grpc.limit_responses(share_bytes)
+        grpc.limit_responses(self._port.responses.share_of(self, grpc.reserved_bytes, is_busy=grpc.uses_room))
 
     def abort(self) -> None:
         self.transport.abortConnection()
@@ -468,6 +477,7 @@ class HTTPPort:
         http1_refusal: the response to the holder of a revoked key.
         account: the memory of the member; by default, there is no limit.
         limits: where to report the limits that clients reach; by default, a new one.
+        admits_all: accept connections even if the account has no room for them.
 
     Attributes:
         first_read_bytes: how much of an HTTP/1.1 request is read before it may have to wait.
@@ -485,6 +495,7 @@ class HTTPPort:
         http1_refusal: bytes = HTTP1_REFUSAL,
         account: MemoryAccount | None = None,
         limits: LimitLog | None = None,
+        admits_all: bool = False,
     ) -> None:
         self.limits = limits or LimitLog(reactor.seconds, _log.warn)
         self.reactor = reactor
@@ -500,9 +511,8 @@ class HTTPPort:
         memory = account.limit
         self.first_read_bytes = memory.scaled(READ_BYTES)
         self.wide_windows = WIDE_WINDOWS if memory.hard.size_bytes >= FULL_BUFFERS_BYTES else 0
-        self.response_room = ResponseRoom(memory)
+        self._admits_all = admits_all
         self.request_turns = RequestTurns(reactor, account)
-        self._account_ends = [account.add(Part.REQUESTS, lambda: self.request_turns.size_bytes)]
         self._state = PortState.LISTENING
         self.handshakes = (
             HandshakeLimiter.for_clients(
@@ -516,7 +526,14 @@ class HTTPPort:
         self._listeners: list[IListeningPort] = []
         self._revocations: list[RevocationWatch] = []
         self._open: dict[DirectTransport | TLSDetector, AcceptedConnection] = {}
-        self.stalled_output = StalledOutput(reactor, self._open.values, memory)
+        self._tls_count = 0  # How many of them use TLS.
+        self._grown: set[TLSTransport] = set()
+        self.responses = ResponseMemory(reactor, self._open.values, account)
+        self._account_ends = [
+            account.add(Part.CONNECTIONS, self._connection_bytes),
+            account.add(Part.REQUESTS, lambda: self.request_turns.size_bytes),
+            account.add(Part.RESPONSES, self.responses.size_bytes),
+        ]
         self._stopped: Deferred[None] = Deferred()
         self._deadline: IDelayedCall | None = None
 
@@ -577,13 +594,22 @@ class HTTPPort:
     def _accept(self, context: ServerContext | None, plaintext: bool) -> DirectTransport | TLSDetector | None:
         if self._state > PortState.CLOSING or len(self._open) >= MAX_CONNECTIONS:
             return None
-        self.stalled_output.start()
+        size_bytes = CONNECTION_BYTES if context is None else CONNECTION_BYTES + TLS_BYTES
+        if not (self._admits_all or self._account.admits(Part.CONNECTIONS, size_bytes)):
+            return None
+        self.responses.start()
         return self._build_either(context) if plaintext and context is not None else self.build(context)
+
+    def _connection_bytes(self) -> int:
+        tls_bytes = self._tls_count * TLS_BYTES + len(self._grown) * TLS_BUFFER_BYTES
+        return (len(self._open) + len(self.timers.connections)) * CONNECTION_BYTES + tls_bytes
 
     def _refused(self, address: IAddress | None) -> None:
         if not self.stopping:
             client = client_of("", None, getattr(address, "host", ""))
-            self.limits.report("connections", CLOSED_CONNECTION, client, f"the port has {len(self._open)} connections")
+            cause = "" if len(self._open) >= MAX_CONNECTIONS else f", and {self._account.limit} has no room for more"
+            reason = f"the port has {len(self._open)} connections{cause}"
+            self.limits.report("connections", CLOSED_CONNECTION, client, reason)
 
     def build(self, context: ServerContext | None, client: CallPeer | None = None) -> DirectTransport:
         """Create the transport and protocol of a new connection.
@@ -596,6 +622,7 @@ class HTTPPort:
         if context is None:
             transport = DirectTransport(connection, self.reactor, self._closed, self._poller)
         else:
+            self._tls_count += 1
             transport = TLSTransport(
                 connection,
                 self.reactor,
@@ -605,6 +632,7 @@ class HTTPPort:
                 poller=self._poller,
                 http1_refusal=self._http1_refusal,
             )
+            transport.grown = self._grown
         self._open[transport] = connection
         return transport
 
@@ -679,9 +707,11 @@ class HTTPPort:
         self._finish()
 
     def _closed(self, transport: DirectTransport | TLSDetector) -> None:
-        self._open.pop(transport, None)
+        if self._open.pop(transport, None) is not None and isinstance(transport, TLSTransport):
+            self._tls_count -= 1
+            self._grown.discard(transport)
         if not self._open:
-            self.stalled_output.stop()
+            self.responses.stop()
         self._finish()
 
     def _finish(self) -> None:

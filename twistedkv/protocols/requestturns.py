@@ -62,6 +62,10 @@ class SendingConnection(BufferedConnection, Protocol):
         """Whether it has a large request that could continue."""
 
     @property
+    def is_served(self) -> bool:
+        """Whether one of its large requests waits for the member, and not for the client."""
+
+    @property
     def has_input(self) -> bool:
         """Whether data waits in its socket."""
 
@@ -261,8 +265,7 @@ class RequestTurns:
 
     def _note_progress(self, connection: SendingConnection, sender: _Sender) -> None:
         sizes, before = sender.sizes, sender.checked
-        is_served = sizes.complete and not connection.blocked_bytes
-        if not sizes.data or is_served or connection in self._waiting:
+        if not sizes.data or connection in self._waiting or connection.is_served:
             sender.checked, sender.stalled_checks = None, 0
             return
         sender.checked = (sizes.held + sizes.complete, connection.sent_bytes)

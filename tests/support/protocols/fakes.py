@@ -191,7 +191,7 @@ class FakeGrpc:
     class never does.
     """
 
-    request_bytes = blocked_bytes = sent_bytes = 0
+    request_bytes = reserved_bytes = blocked_bytes = sent_bytes = 0
 
     def __init__(self, peer: CallPeer) -> None:
         self.peer = peer

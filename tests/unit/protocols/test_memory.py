@@ -302,10 +302,21 @@ class AccountTests(PortCase):
             self.connect(request)
         self.wait(1)
         self.assertApproximates(self.account.used_bytes(Part.REQUESTS), 120_000, 10_000)
+        self.assertApproximates(self.account.used_bytes(Part.RESPONSES), 800_000, 200_000)
+        self.assertEqual(self.account.used_bytes(Part.CONNECTIONS), (2 + 2 * 2) * port_module.CONNECTION_BYTES)
         for wire in self.wires:
             wire.client.abortConnection()
         self.closed()
         self.assertEqual(self.account.used_bytes(), 0)
+
+    def test_connections_need_room(self) -> None:
+        """Except on the port for metrics."""
+        self.account.add(Part.CONNECTIONS, lambda: self.account.room_bytes)
+        self.assertIsNone(self.factory.buildProtocol(None))
+        self.assertEqual(self.port.limits.counts, {"connections": 1})
+        metrics = HTTPPort(self.reactor, None, self.fail, self.port.write_batch, account=self.account, admits_all=True)
+        metrics.listen("127.0.0.1", 0, None)
+        self.assertIsNotNone(self.reactor.tcpServers[-1][1].buildProtocol(None))
 
     def test_the_window_is_small_from_the_start(self) -> None:
         self.send(self.connect(H2_OPENING), b"")

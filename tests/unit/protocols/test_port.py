@@ -13,12 +13,16 @@ from tests.support.protocols.portcase import PortCase
 from tests.support.security.pki import ensure_certificates
 from tests.support.security.revocation import revocation_list
 from twistedkv.api.http.site import HTTPSite
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.protocols.http2.limits import WINDOW_S
 from twistedkv.protocols.httpserver import HTTP1Server
 from twistedkv.protocols.port import (
+    CONNECTION_BYTES,
     PREFACE,
     SILENCE_TIMEOUT_S,
     STOP_TIMEOUT_S,
+    TLS_BUFFER_BYTES,
+    TLS_BYTES,
     HTTPPort,
 )
 from twistedkv.protocols.porttimers import KEEPALIVE_TICK_S, TICK_S
@@ -146,6 +150,20 @@ class TLSPortTests(PortCase):
         self.assertEqual(peer.sender.client, "certificate twistedkv-client")
         self.assertIn(b"twistedkv-client", peer.certificate)
         self.assertEqual(self.client.received, b"<settings>" + PREFACE)
+
+    def test_memory_of_a_connection(self) -> None:
+        """A large message enlarges the buffers of TLS until the connection is closed."""
+        account = MemoryAccount()
+        self.port = HTTPPort(self.reactor, self.make_grpc, self.make_http1, self.write_batch, account=account)
+        wire = self.tls_connect("http/1.1")
+        self.assertEqual(account.used_bytes(), CONNECTION_BYTES + TLS_BYTES)
+        message = bytes(range(256)) * 500
+        self.tls_say(wire, message)
+        self.assertEqual(self.http1[0].received, message)
+        self.assertEqual(account.used_bytes(), CONNECTION_BYTES + TLS_BYTES + TLS_BUFFER_BYTES)
+        wire.client.abortConnection()
+        wire.pump()
+        self.assertEqual(account.used_bytes(), 0)
 
     def test_alpn_is_binding(self) -> None:
         """A client must use the protocol that ALPN selected. h2 is preferred, as in etcd."""

@@ -239,7 +239,7 @@ class ClientPorts(Collector):
         if redeem is not None:
             for_invited.by_path[REDEEM.path] = redeem
         trusted, browsers, invited, workloads, other_workloads = (
-            (table, plain, HTTP1Server(self._reactor, plain, self._write_batch))
+            (table, plain, HTTP1Server(self._reactor, plain, self._write_batch, self._memory.limit))
             for table, plain in (
                 (methods, site),
                 (refused_methods(CertificateRequiredError()), console or nothing),
@@ -273,7 +273,13 @@ class ClientPorts(Collector):
             self._ports[purpose].replace_protocols(http2, http1)
             return
         port = self._ports[purpose] = HTTPPort(
-            self._reactor, http2, http1, self._write_batch, account=self._memory, limits=self._limit_log
+            self._reactor,
+            http2,
+            http1,
+            self._write_batch,
+            account=self._memory,
+            limits=self._limit_log,
+            admits_all=purpose == "metrics",
         )
         # For each address, whether its URLs use TLS. An address may be used both with and without TLS.
         schemes: dict[tuple[str, int, bool], set[bool]] = {}

@@ -220,6 +220,11 @@ class CallConnection(ServerConnection[GrpcRequest]):
         self.writes.limit_bytes = min(max(size_bytes, _MIN_WRITE_ROOM_BYTES), self.limits.write_response_bytes)
 
     @property
+    def reserved_bytes(self) -> int:
+        """The room that is reserved for responses."""
+        return self.reads.used_bytes + self.writes.used_bytes
+
+    @property
     def uses_room(self) -> bool:
         """Whether room for responses is reserved, or will be."""
         return bool(self.reads.sizes or self.reads.waiting or self.writes.sizes or self.writes.waiting)

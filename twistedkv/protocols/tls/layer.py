@@ -233,6 +233,7 @@ class TLSTransport(DirectTransport):
     """
 
     secure = True
+    grown: set[TLSTransport] | None = None  # It adds itself to this set when large data has enlarged its buffers.
     _has_answered = False  # Whether a server has answered the client's first message.
 
     def __init__(
@@ -375,6 +376,8 @@ class TLSTransport(DirectTransport):
     def _decoded(self, data: bytes) -> bytes:
         if self._state > OPEN:
             return b""
+        if len(data) > RECORD_BYTES and self._handshake_timer is None:
+            return self._decrypted_in_pieces(data)
         self._incoming.write(data)
         if self._handshake_timer is None:
             return self._decrypted()
@@ -383,8 +386,22 @@ class TLSTransport(DirectTransport):
             self.pauseProducing()
         return b""
 
-    def _decrypted(self) -> bytes:
-        """Decrypt all complete records, and return them as one piece."""
+    def _decrypted_in_pieces(self, data: bytes) -> bytes:
+        """OpenSSL's buffer never shrinks, so it only gets a record's size at a time."""
+        self._note_large()
+        decrypted = b""
+        for start in range(0, len(data), RECORD_BYTES):
+            if self._state <= OPEN:
+                self._incoming.write(data[start : start + RECORD_BYTES])
+                decrypted = self._decrypted(decrypted)
+        return decrypted
+
+    def _note_large(self) -> None:
+        if self.grown is not None:
+            self.grown.add(self)
+
+    def _decrypted(self, earlier: bytes = b"") -> bytes:
+        """Decrypt all complete records, and return them as one piece after ``earlier``."""
         data = b""
         end: ssl.SSLError | None = None
         try:
@@ -393,6 +410,8 @@ class TLSTransport(DirectTransport):
                 data, end = self._read_on(data)
         except ssl.SSLError as error:
             end = error
+        if earlier:
+            data = earlier + data
         if self._outgoing.pending:
             self._flush()  # Send the response to a key update, or an alert.
         if end is None or isinstance(end, ssl.SSLWantReadError):
@@ -439,6 +458,7 @@ class TLSTransport(DirectTransport):
                 elif (sent := self._write_some(encrypted)) != len(encrypted):
                     self._queue(encrypted, sent)
                 return
+            self._note_large()
             view = memoryview(data)
             for start in range(0, len(data), CHUNK_BYTES):
                 self._encrypt(view[start : start + CHUNK_BYTES])
