@@ -253,7 +253,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
         for shares in self._all_shares():
             shares.admit()
         if self.requests.waiting or self.writes.waiting:
-            if self.check_s == inf:
+            if self.check_s == inf and self._waits_for_own_calls:
                 self.check_s = self._now_s
         elif (
             self._throttled_s is not None
@@ -270,10 +270,15 @@ class CallConnection(ServerConnection[GrpcRequest]):
             self.admit()
             self.is_sharing = self._throttled_s is not None
 
+    @property
+    def _waits_for_own_calls(self) -> bool:
+        """A connection that only waits for a turn of the port needs no checks."""
+        return bool((self.requests.waiting and self.requests.sizes) or self.writes.waiting)
+
     def check_progress(self, now_s: float) -> None:
         """Stop throttling if the requests that have their turn do not complete, or do not end."""
         requests = self.requests
-        is_waiting = bool(requests.waiting or self.writes.waiting)
+        is_waiting = self._waits_for_own_calls
         self.check_s = now_s + CHECK_S if is_waiting else inf
         self._idle_checks = self._idle_checks + 1 if is_waiting else 0
         has_credit = bool(requests.waiting) and len(requests.sizes) > len(self._complete.sizes)
