@@ -6,15 +6,8 @@ from unittest import skipUnless
 
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.servers.cases.lifecycle import LifecycleCase
-from tests.support.servers.launchers.processes import TwistedkvProcess
+from tests.support.servers.launchers.processes import LimitedProcess
 from twistedkv.pb import rpc_pb2 as pb
-
-
-class LimitedProcess(TwistedkvProcess):
-    limit_kib = "unlimited"
-
-    def _command(self) -> list[str]:
-        return ["sh", "-c", f'ulimit -v {self.limit_kib} && exec "$@"', "sh", *super()._command()]
 
 
 def value_of(number: int) -> bytes:
@@ -26,6 +19,7 @@ class MemoryLimitTests(LifecycleCase):
     def test_values_exceed_the_limit(self) -> None:
         """A member with a WAL of 240 MB gets a limit of 256 MiB, stores 260 MB more, and has all after a crash."""
         server = LimitedProcess(self.directory / "server", None, ())
+        server.ulimit = "-v unlimited"
         self.addCleanup(server.kill9)
         for numbers in (range(240), range(240, 500)):
             server.start()
@@ -33,7 +27,7 @@ class MemoryLimitTests(LifecycleCase):
                 for number in numbers:
                     self.put(client, b"%d" % number, value_of(number))
             server.kill9()
-            server.limit_kib = str(256 << 10)
+            server.ulimit = f"-v {256 << 10}"
         server.start()
         with closing(GrpcioClient(server)) as client:
             for number in range(500):

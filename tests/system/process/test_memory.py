@@ -15,7 +15,7 @@ from unittest import skipUnless
 from tests.support.clients.v3 import GrpcioClient, connect_http
 from tests.support.servers.cases.lifecycle import LifecycleCase
 from tests.support.servers.launchers.cluster import until
-from tests.support.servers.launchers.processes import TwistedkvProcess
+from tests.support.servers.launchers.processes import LimitedProcess
 from twistedkv.errors import MemoryFullError
 from twistedkv.pb import rpc_pb2 as pb
 
@@ -23,13 +23,6 @@ MIB = 1 << 20
 MARGIN_BYTES = 32 * MIB  # The process may grow by this much more or less than the account; docs/limits.md says so.
 # The other parts are caches, or hold the recent entries of the log.
 RETURNING = ("keys", "v2", "leases", "users", "connections", "watches", "requests", "responses", "events")
-
-
-class LimitedProcess(TwistedkvProcess):
-    health_path = "/health?exclude=NOSPACE"
-
-    def _command(self):
-        return ["sh", "-c", f'ulimit -d {256 << 10} && exec "$@"', "sh", *super()._command()]
 
 
 @skipUnless(sys.platform == "linux", "only Linux enforces ulimit -d")
@@ -155,7 +148,7 @@ class FillTests(LifecycleCase):
     def fill(self, *ways):
         """Use these ways in random order until all are refused. The member then serves, restarts, and is emptied."""
         ways = list(ways)
-        for _ in range(2000):
+        for _ in range(800):
             if ways and not (way := self.random.choice(ways))():
                 ways.remove(way)
         self.assertEqual(ways, [])

@@ -456,3 +456,14 @@ class TwistedkvProcess(ServerProcess):
         path = [str(ROOT), str(ROOT / "tap"), os.environ.get("PYTHONPATH", "")]
         features = production.member_variables(self.directory, self._arguments())
         return {**super()._environment(), **features, "PYTHONPATH": os.pathsep.join(filter(None, path))}
+
+
+class LimitedProcess(TwistedkvProcess):
+    """twistedkv under a memory limit, given as the arguments of ``ulimit``. It counts as ready even if it is full."""
+
+    health_path = "/health?exclude=NOSPACE"
+    is_warm = False  # A fork would not run the command.
+    ulimit = f"-d {256 << 10}"
+
+    def _command(self) -> list[str]:
+        return ["sh", "-c", f'ulimit {self.ulimit} && exec "$@"', "sh", *super()._command()]
