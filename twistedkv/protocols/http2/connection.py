@@ -7,6 +7,7 @@ by frame. Server push, priorities and CONNECT are not supported.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from mypy_extensions import mypyc_attr
@@ -17,7 +18,9 @@ from twistedkv.protocols.http2.frames import HEAD, HEAD_BYTES, MAX_STREAM_ID, Er
 from twistedkv.protocols.http2.hpack import NO_TABLE, Fields, HeaderDecoder
 from twistedkv.protocols.http2.limits import MAX_WAITS, RESET_POINTS, ControlFrames, HTTP2Limits, limit_exceeded
 from twistedkv.protocols.http2.streams import HTTP2Stream
+from twistedkv.scheduling.slices import Steps, at_once, drained
 
+SLICE_STREAMS: Final = 64  # Ending this many streams takes about a millisecond.
 _MEMO_BLOCKS: Final = 256  # Each connection caches this many decoded header blocks.
 _MEMO_BLOCK_BYTES: Final = 1024  # Longer blocks are not cached.
 # We remember this many streams that we have reset, and ignore frames that the peer had already sent on them.
@@ -37,12 +40,14 @@ class HTTP2Connection[H]:
         held: if true, the peer has sent too many control frames: do not read the transport, and call :meth:`resume`
             after ``WINDOW_S``.
         error: the error of the peer for which the connection is closing.
+        run_in_slices: runs the work of ending more than ``SLICE_STREAMS`` streams; by default, without a pause.
     """
 
     piece_bytes = 1 << 20  # One call of take_output returns at most this much queued data.
 
     def __init__(self, limits: HTTP2Limits) -> None:
         self._on_output: Callable[[], None] = lambda: None  # See _announce().
+        self.run_in_slices: Callable[[Steps[None]], object] = at_once
         self.closing = False
         self.held = False
         self.error: tuple[ErrorCode, str] | None = None
@@ -134,6 +139,8 @@ class HTTP2Connection[H]:
 
     def resume_output(self) -> None:
         """Resume sending, because the transport's buffer has room again."""
+        if self.closing:
+            return
         self.flow.paused = False
         self._unread_bytes = 0
         self.flow.update_quick_bytes()
@@ -145,7 +152,7 @@ class HTTP2Connection[H]:
             self.signal()
 
     def lost(self) -> None:
-        """The transport has closed. Notifies all open streams."""
+        """The transport has closed. Notifies all open streams; see :attr:`run_in_slices`."""
         self.closing = True
         self._drop_streams(ErrorCode.CANCEL)
         self.flow.out.clear()
@@ -497,7 +504,24 @@ class HTTP2Connection[H]:
         return 0
 
     def _drop_streams(self, code: int) -> None:
-        streams, self.streams = self.streams, {}
-        for stream in streams.values():
-            self._forget(stream)
-            stream.closed(code)
+        self.pause_output()  # A stream may still respond until it is notified.
+        streams, self.streams = list(self.streams.values()), {}
+        self._for_each(streams, partial(self._drop, code))
+
+    def _drop(self, code: int, stream: HTTP2Stream) -> None:
+        self._forget(stream)
+        stream.closed(code)
+
+    def _for_each(self, streams: list[HTTP2Stream], action: Callable[[HTTP2Stream], None]) -> None:
+        """Empty the list, and call ``action`` for each stream. Only for a few streams does that happen at once."""
+        if len(streams) > SLICE_STREAMS:
+            self.run_in_slices(_in_slices(streams, action))
+        else:
+            at_once(_in_slices(streams, action))
+
+
+def _in_slices(streams: list[HTTP2Stream], action: Callable[[HTTP2Stream], None]) -> Steps[None]:
+    for count, stream in enumerate(drained(streams), 1):
+        action(stream)
+        if not count % SLICE_STREAMS:
+            yield
