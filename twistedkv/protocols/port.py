@@ -166,6 +166,7 @@ class AcceptedConnection(Protocol):
                 self._grpc.lost()
         elif self._http1 is not None:
             self._http1.connectionLost(reason)
+            self.sender.notify()
 
     @property
     def is_open(self) -> bool:
@@ -316,6 +317,7 @@ class AcceptedConnection(Protocol):
         self.transport.read_bytes = READ_BYTES
         if len(self._timers.connections) >= self._port.wide_windows:
             grpc.limits = _with_default_window(grpc.limits)
+        grpc.run_in_slices = self._write_batch.slicer.run
         self._limit_responses(grpc)
         self._timers.add(self)
         self.transport.registerProducer(self, True)

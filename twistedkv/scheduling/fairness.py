@@ -28,13 +28,25 @@ def client_of(user: str, common_name: str | None, host: str) -> Client:
 
 
 class ConnectionClient:
-    """The client in whose turns a connection's input and output run: the user of its last call, if it had one."""
+    """The client in whose turns a connection's input and output run: the user of its last call, if it had one.
 
-    __slots__ = ("client", "user")
+    Attributes:
+        dropped_calls: the calls of a closed connection that are not cancelled yet. Meanwhile, none should be begun.
+        listeners: :meth:`notify` calls the values. They must not change this dictionary.
+    """
+
+    __slots__ = ("client", "dropped_calls", "listeners", "user")
 
     def __init__(self, client: Client) -> None:
         self.client = client
         self.user = ""
+        self.dropped_calls = 0
+        self.listeners: dict[object, Callable[[], None]] = {}
+
+    def notify(self) -> None:
+        """Tell the listeners that the connection may have sent or discarded output, or has cancelled a dropped call."""
+        for listener in self.listeners.values():
+            listener()
 
     def identify(self, user: str) -> None:
         """Record that a call on the connection is from ``user``.

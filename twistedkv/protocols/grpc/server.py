@@ -22,7 +22,7 @@ from twistedkv.protocols.http2.frames import END_HEADERS, END_STREAM, ErrorCode,
 from twistedkv.protocols.http2.hpack import Fields
 from twistedkv.protocols.http2.keepalive import DEFAULT_KEEPALIVE, KeepaliveSettings
 from twistedkv.protocols.http2.limits import SILENT_POINTS, SMALL_BYTES, HTTP2Limits
-from twistedkv.protocols.http2.streams import ServerStream
+from twistedkv.protocols.http2.streams import HTTP2Stream, ServerStream
 from twistedkv.protocols.limitlog import REFUSED, caused_by
 from twistedkv.protocols.rpc import CallObserver, CallPeer, MethodTable
 from twistedkv.protocols.status import LogFailure
@@ -88,11 +88,22 @@ class GrpcServerConnection(CallConnection):
 
     def go_away(self) -> None:
         super().go_away()
-        for stream in list(self.streams.values()):
-            if isinstance(stream, PlainStream):
-                stream.go_away()
-            elif isinstance(stream, GrpcCall):
-                self._end_if_endless(stream)
+        self._for_each(list(self.streams.values()), self._go_away_from)
+
+    def _go_away_from(self, stream: HTTP2Stream) -> None:
+        if isinstance(stream, PlainStream):
+            stream.go_away()
+        else:
+            self._end_if_endless(stream)
+
+    def _drop_streams(self, code: int) -> None:
+        self._peer.sender.dropped_calls += len(self.streams)
+        super()._drop_streams(code)
+
+    def _drop(self, code: int, stream: HTTP2Stream) -> None:
+        super()._drop(code, stream)
+        self._peer.sender.dropped_calls -= 1
+        self._peer.sender.notify()
 
     @property
     def has_endless_call(self) -> bool:
@@ -101,9 +112,7 @@ class GrpcServerConnection(CallConnection):
 
     def end_endless_calls(self) -> None:
         """End those calls as :meth:`go_away` does, but accept new ones."""
-        for stream in list(self.streams.values()):
-            if isinstance(stream, GrpcCall):
-                self._end_if_endless(stream)
+        self._for_each(list(self.streams.values()), self._end_if_endless)
 
     def interrupt_calls(self) -> None:
         """Give the open calls a status, because the connection is about to be aborted."""
@@ -121,12 +130,12 @@ class GrpcServerConnection(CallConnection):
             if isinstance(stream, ServerStream) and (is_incomplete or self._waits_for_room(stream)):
                 stream.refuse(caused_by(limit, TooManyRequestsError()))
 
-    def _end_if_endless(self, call: GrpcCall) -> None:
+    def _end_if_endless(self, call: HTTP2Stream) -> None:
         """End a call that would outlast the connection, so that its client continues on another one.
 
         If a connection is lost after a GOAWAY, grpc-go 1.38 reports UNKNOWN, and etcd's client gives up its watches.
         """
-        if call.head.path not in ENDLESS_PATHS:
+        if not isinstance(call, GrpcCall) or call.head.path not in ENDLESS_PATHS:
             return
         if call.queue:  # The status would wait behind messages that the client does not read.
             call.abandon()

@@ -87,6 +87,8 @@ class WriteBatch:
         for connection in marked:
             try:
                 connection.flush()
+                if connection.sender.listeners:
+                    connection.sender.notify()
             except Exception:
                 _abort(connection)
         if self._marked:
@@ -122,6 +124,7 @@ class WriteBatch:
         self._depth += 1
         try:
             connection.flush()
+            connection.sender.notify()
         except Exception:
             _abort(connection)
         finally:

@@ -6,6 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.protocols.grpcpeers import (
     LATER,
+    PEER,
     PUT,
     WATCH,
     Counts,
@@ -14,8 +15,12 @@ from tests.support.protocols.grpcpeers import (
     put_bytes,
 )
 from twistedkv.errors import StoppedError
+from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2 import frames
+from twistedkv.protocols.http2.connection import SLICE_STREAMS
 from twistedkv.protocols.http2.frames import ErrorCode
+from twistedkv.scheduling.fairness import ConnectionClient
+from twistedkv.scheduling.slices import at_once
 
 
 class EndTests(SynchronousTestCase):
@@ -234,6 +239,43 @@ class EndTests(SynchronousTestCase):
             call.send(b"x")
             call.finish()
         self.assertEqual(client.server.take_output(), b"")
+
+    def many_calls(self, path: str):
+        """A client with calls for two and a half slices, and the work that its server wants to run in slices."""
+        client, work = H2Client(), []
+        client.server.run_in_slices = work.append
+        client.server._peer = PEER._replace(sender=ConnectionClient("ann"))
+        for _ in range(5 * SLICE_STREAMS // 2):
+            client.send(path, b"") if path == LATER else client.open(path)
+        client.pump()
+        return client, work
+
+    def test_many_calls_are_cancelled_in_slices(self) -> None:
+        """Meanwhile the others may respond, and those who would begin them can see that they are dropped."""
+        for end in (lambda server: server.lost(), lambda server: server.receive(frames.window_update(0, 0), 0.0)):
+            client, work = self.many_calls(LATER)
+            calls, sender = client.service.calls, client.server._peer.sender
+            end(client.server)
+            client.server.lost()
+            (steps,) = work
+            next(steps)
+            self.assertEqual(client.service.cancelled, calls[:SLICE_STREAMS])
+            self.assertEqual(sender.dropped_calls, len(calls) - SLICE_STREAMS)
+            client.server.resume_output()
+            calls[-1].reply(b"late")
+            self.assertNotIn(b"late", client.server.take_output())
+            at_once(steps)
+            self.assertEqual(client.service.cancelled, calls[:-1])
+            self.assertEqual((sender.dropped_calls, client.server.flow.unsent_bytes), (0, 0))
+
+    def test_many_watches_are_ended_in_slices(self) -> None:
+        for end in (GrpcServerConnection.go_away, GrpcServerConnection.end_endless_calls):
+            client, work = self.many_calls(WATCH)
+            end(client.server)
+            next(work[0])
+            self.assertEqual(client.service.cancelled, client.service.calls[:SLICE_STREAMS])
+            at_once(work[0])
+            self.assertEqual(client.service.cancelled, client.service.calls)
 
     def test_client_that_shrinks_its_header_table(self) -> None:
         """After SETTINGS_HEADER_TABLE_SIZE 0 the client can still decode our headers (RFC 7541 §4.2)."""

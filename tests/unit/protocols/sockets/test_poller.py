@@ -16,6 +16,7 @@ from tests.unit.protocols.sockets.polled import CallbackConnection
 from twistedkv.protocols.sockets import poller
 from twistedkv.protocols.sockets.poller import DELIVERED_BYTES, GROUP, MAX_HELD_S, Poller
 from twistedkv.protocols.sockets.writebatch import WriteBatch
+from twistedkv.scheduling.fairness import ConnectionClient
 from twistedkv.scheduling.turns import Slicer
 
 reactor: Any = trial_reactor
@@ -70,6 +71,8 @@ class PollerTests(SynchronousTestCase):
         happened: list[str] = []
 
         class Answering:
+            sender = ConnectionClient("one")
+
             def __init__(self, name: str) -> None:
                 self.name = name
 
