@@ -8,6 +8,8 @@ Only the last phase depends on the client. So a connection gets only a share of 
 If clients that read too slowly fill the whole memory nevertheless, they lose their responses as soon as another read
 needs the room. Small reads have memory of their own, so that they never wait for large ones.
 
+Unread responses are polled. Once a client is known to be too slow, that ends until its connection is active again.
+
 A single read may be larger than any of these limits, so each applies to the sum without the largest item. Only the
 memory limit of the process restricts a single read, and never by an estimate: a read is refused if its counted response
 exceeds the free memory, or ended if the memory runs out while it runs. The estimate does not know old values, so a read
@@ -27,6 +29,8 @@ from collections.abc import Callable, Hashable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from functools import partial
+from itertools import islice
 from typing import Final, Protocol
 
 from twisted.internet.defer import Deferred
@@ -36,7 +40,7 @@ from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.errors import Code, KVError, RPCError, StoppedError
 from twistedkv.protocols.limitlog import caused_by
 from twistedkv.protocols.rpc import Call, CallPeer
-from twistedkv.scheduling.fairness import Client
+from twistedkv.scheduling.fairness import Client, ConnectionClient
 from twistedkv.scheduling.slices import Steps
 
 TINY_READ_BYTES = 16 << 10  # A read that needs at most this much does not wait for small ones either.
@@ -54,6 +58,7 @@ CONNECTION_READS = 8  # At most this many reads of a connection run at a time. M
 WAITING_BYTES = 128 << 20  # The limit for the requests that wait for their turn.
 
 POLL_S = 0.02  # The time between two measurements of the unread responses.
+POLLED_RESPONSES = 500  # One poll measures at most this many responses of a connection, and discards as many in all.
 # A client is too slow if it reads less than this fraction of its responses in READ_RATE_POLLS measurements, because it
 # would need more than a minute for them. Measurements are counted instead of seconds, so that a pause of the member
 # does not count against its clients.
@@ -149,6 +154,7 @@ class ReadReservation:
     wanted_bytes: int
     phase: _Phase = _Phase.WAITING
     turn: Deferred[None] | None = None
+    blocked_bytes: int = 0  # The size of the unread response, if that waits only for the client.
 
     @property
     def request_bytes(self) -> int:
@@ -172,16 +178,19 @@ class _Connection:
     """The reads of one connection in one pool."""
 
     key: int
+    sender: ConnectionClient
     client: Client
     waiting: OrderedDict[ReadReservation, None] = field(default_factory=OrderedDict)
     waiting_bytes: int = 0
     running: int = 0
-    unread: dict[ReadCall, ReadReservation] = field(default_factory=dict)
+    # The next poll begins with the first of these.
+    unread: OrderedDict[ReadCall, ReadReservation] = field(default_factory=OrderedDict)
+    unmeasured: int = 0  # How many of them have not been measured since the connection was last active.
+    blocked_bytes: int = 0  # The sum of their ``blocked_bytes``.
     # The memory held by running and unread reads.
     held: HeldSizes[ReadReservation] = field(default_factory=HeldSizes)
     polls: int = 0  # The number of polls since the client's read rate was last checked.
     read_bytes: int = 0  # The bytes that the client has read since that check.
-    is_too_slow: bool = False
 
     def has_room(self, reservation: ReadReservation) -> bool:
         if self.running >= CONNECTION_READS:
@@ -210,7 +219,9 @@ class ReadPool:
         self._growing: dict[ReadReservation, None] = {}  # Running reads that wait for more memory.
         self._is_full = False  # Whether a read waits for the pool's limit, not only for its connection's.
         self._is_granting = False
-        self._timer: IDelayedCall | None = None  # The timer runs while a response is unread.
+        self._polled: dict[_Connection, None] = {}  # The connections whose unread responses may have changed.
+        self._too_slow: dict[_Connection, None] = {}
+        self._timer: IDelayedCall | None = None
         self._stopped = False
 
     @property
@@ -228,7 +239,8 @@ class ReadPool:
         key = id(call.peer)  # Each connection has its own peer object, but the peers of a Unix socket compare equal.
         connection = self._connections.get(key)
         if connection is None:
-            connection = self._connections[key] = _Connection(key, call.peer.sender.client)
+            connection = self._connections[key] = _Connection(key, call.peer.sender, call.peer.sender.client)
+            connection.sender.listeners[connection] = partial(self._note_activity, connection)
         reservation = ReadReservation(self, connection, call, size_bytes)
         is_next = not (self._is_full or connection.waiting)
         if is_next and connection.has_room(reservation) and self._has_room(reservation):
@@ -251,6 +263,7 @@ class ReadPool:
             reservation.turn = Deferred()
             self._growing[reservation] = None
             self._is_full = True
+            self._schedule_poll()
 
     def release(self, reservation: ReadReservation) -> None:
         """Release the memory of a read that has ended in any way.
@@ -332,6 +345,7 @@ class ReadPool:
                 pass
         finally:
             self._is_granting = False
+        self._schedule_poll()
 
     def _grant_one(self) -> bool:
         """Give memory to the next read; returns whether that was possible. Running reads come first."""
@@ -378,8 +392,11 @@ class ReadPool:
         reservation.phase = _Phase.ENDED
         self._held.discard(reservation)
         connection.held.discard(reservation)
+        connection.blocked_bytes -= reservation.blocked_bytes
+        if not connection.unread:
+            self._too_slow.pop(connection, None)
         if not (connection.waiting or connection.held.sizes):
-            del self._connections[connection.key]
+            del self._connections[connection.key], connection.sender.listeners[connection]
 
     # --- unread ------------------------------------------------------------------------------------
 
@@ -392,54 +409,65 @@ class ReadPool:
         reservation.phase = _Phase.UNREAD
         connection.unread[call] = reservation
         self._hold(reservation, reservation.request_bytes + call.unsent_bytes)
-        if self._timer is None:
+        self._note_activity(connection)
+
+    def _note_activity(self, connection: _Connection) -> None:
+        connection.unmeasured = len(connection.unread)
+        self._polled[connection] = None
+        self._schedule_poll()
+
+    def _schedule_poll(self) -> None:
+        if self._timer is None and not self._stopped and (self._polled or (self._is_full and self._too_slow)):
             self._timer = self._clock.callLater(POLL_S, self._poll)
 
     def _poll(self) -> None:
         """Give other reads the memory that clients have freed, and then that of clients which are too slow."""
         self._timer = None
-        for connection in list(self._connections.values()):
-            self._measure(connection)
+        self._polled = {connection: None for connection in self._polled if self._measure(connection)}
         self._grant()
         if self._is_full:
             self._make_room()
-        has_unread = any(connection.unread for connection in self._connections.values())
-        if has_unread and self._timer is None and not self._stopped:
-            self._timer = self._clock.callLater(POLL_S, self._poll)
 
-    def _measure(self, connection: _Connection) -> None:
-        """Note what the client has read since the last call, and check its read rate when that is due."""
-        unread_bytes = 0  # This counts the responses that wait only for the client.
-        for call, reservation in list(connection.unread.items()):
+    def _measure(self, connection: _Connection) -> bool:
+        """Note what the client has read, and check its read rate. Returns whether to poll the connection again."""
+        for call, reservation in list(islice(connection.unread.items(), POLLED_RESPONSES)):
             unsent_bytes = call.unsent_bytes
             size_bytes = reservation.request_bytes + unsent_bytes
             connection.read_bytes += max(connection.held.sizes[reservation] - size_bytes, 0)
+            connection.unmeasured -= 1
             if not unsent_bytes:
                 del connection.unread[call]
                 self._end(reservation)
                 continue
+            connection.unread.move_to_end(call)
             self._hold(reservation, size_bytes)
-            if call.waits_for_client:
-                unread_bytes += unsent_bytes
+            blocked_bytes = unsent_bytes if call.waits_for_client else 0
+            connection.blocked_bytes += blocked_bytes - reservation.blocked_bytes
+            reservation.blocked_bytes = blocked_bytes
+            if not blocked_bytes:  # The size may change while the connection is not active.
+                connection.unmeasured = len(connection.unread)
         connection.polls += 1
-        if connection.polls >= READ_RATE_POLLS or not unread_bytes:
-            connection.is_too_slow = connection.read_bytes < unread_bytes * MIN_READ_FRACTION
-            connection.polls = 0
-            connection.read_bytes = 0
+        if connection.read_bytes >= connection.blocked_bytes * MIN_READ_FRACTION:
+            self._too_slow.pop(connection, None)
+            connection.polls = connection.read_bytes = 0
+        elif connection.polls >= READ_RATE_POLLS:
+            self._too_slow[connection] = None
+            connection.polls = connection.read_bytes = 0
+        return bool(connection.unread) and (connection.unmeasured > 0 or connection not in self._too_slow)
 
     def _make_room(self) -> None:
         """Discard the responses of clients that are too slow, the largest first, until no read waits for the pool."""
-        too_slow = [connection for connection in self._connections.values() if connection.is_too_slow]
-        for connection in sorted(too_slow, key=lambda connection: connection.held.total_bytes, reverse=True):
-            if not self._is_full:
+        left = POLLED_RESPONSES
+        for connection in sorted(self._too_slow, key=lambda connection: connection.held.total_bytes, reverse=True):
+            if not (self._is_full and left):
                 return
-            unread, connection.unread = connection.unread, {}
-            connection.is_too_slow = False
-            for reservation in unread.values():
+            unread = [connection.unread.popitem()[1] for _ in range(min(len(connection.unread), left))]
+            left -= len(unread)
+            for reservation in unread:
                 self._end(reservation)
-            for call in unread:
-                call.peer.report("unread_responses", "ended a read", "the client reads too slowly")
-                call.abandon()
+            for reservation in unread:
+                reservation.call.peer.report("unread_responses", "ended a read", "the client reads too slowly")
+                reservation.call.abandon()
             self._grant()
 
 

@@ -24,6 +24,10 @@ def connection() -> CallPeer:
     return CallPeer("", 0, None, False)
 
 
+def connection_of(client: str) -> CallPeer:
+    return connection()._replace(sender=ConnectionClient(client))
+
+
 def runs(reservation: ReadReservation) -> bool:
     return reservation.turn is None
 
@@ -76,9 +80,6 @@ class ReadMemoryTests(SynchronousTestCase):
         self.assertEqual([runs(self.reserve(20 * MIB)) for _ in range(3)], [True, True, False])
 
     def test_many_connections_give_a_client_no_more_turns(self) -> None:
-        def connection_of(client: str) -> CallPeer:
-            return connection()._replace(sender=ConnectionClient(client))
-
         noisy = [self.reserve(100 * MIB, connection_of("noisy")) for _ in range(20)]
         quiet = self.reserve(100 * MIB, connection_of("quiet"))
         self.assertFalse(runs(quiet))
@@ -93,7 +94,7 @@ class ReadMemoryTests(SynchronousTestCase):
 
     def test_a_stalled_client_delays_only_itself(self) -> None:
         """A stalled client keeps its responses while nobody needs their memory, and continues once it reads them."""
-        peer = connection()
+        peer = connection_of("ann")
         unread = [self.respond(self.reserve(15 * MIB, peer)) for _ in range(3)]
         waiting = self.reserve(15 * MIB, peer)
         self.poll(3 * READ_RATE_POLLS)
@@ -102,8 +103,52 @@ class ReadMemoryTests(SynchronousTestCase):
         )
         self.assertTrue(all(each.call.unread_bytes for each in unread))
         unread[0].call.unread_bytes = 0
+        peer.sender.notify()
         self.poll()
         self.assertTrue(runs(waiting))
+
+    def test_a_stalled_client_is_not_polled(self) -> None:
+        """It still loses its responses as soon as their memory is needed."""
+        unread = [self.respond(self.reserve(200 * MIB)) for _ in range(2)]
+        self.poll(READ_RATE_POLLS)
+        self.assertEqual(self.clock.getDelayedCalls(), [])
+        waiting = self.reserve(200 * MIB)
+        self.poll()
+        self.assertEqual([runs(waiting), *(bool(each.call.unread_bytes) for each in unread)], [True, False, True])
+
+    def test_many_responses_are_measured_in_several_polls(self) -> None:
+        self.patch(readmemory, "POLLED_RESPONSES", 3)
+        peer = connection_of("ann")
+        unread = [self.respond(self.reserve(2 * MIB, peer)) for _ in range(9)]
+        self.poll(READ_RATE_POLLS)
+        for each in unread:
+            each.call.unread_bytes = 0
+        peer.sender.notify()
+        for left in (6, 3, 0):
+            self.poll()
+            self.assertEqual(len(self.pool._held.sizes), left)
+        self.assertEqual((self.clock.getDelayedCalls(), peer.sender.listeners), ([], {}))
+
+    def test_any_of_many_responses_is_measured_after_activity(self) -> None:
+        self.patch(readmemory, "POLLED_RESPONSES", 3)
+        peer = connection_of("ann")
+        unread = [self.respond(self.reserve(10_000, peer)) for _ in range(100)]
+        self.poll(READ_RATE_POLLS)
+        for count, each in enumerate(unread[::40], 1):
+            each.call.unread_bytes = 0
+            peer.sender.notify()
+            self.poll(40)
+            self.assertEqual((len(self.memory.tiny._held.sizes), self.clock.getDelayedCalls()), (100 - count, []))
+
+    def test_many_responses_are_discarded_in_several_polls(self) -> None:
+        self.patch(readmemory, "POLLED_RESPONSES", 3)
+        unread = [self.respond(self.reserve(25 * MIB)) for _ in range(10)]
+        self.poll(READ_RATE_POLLS)
+        waiting = [self.reserve(200 * MIB) for _ in range(2)]
+        for left in (7, 4, 2):
+            self.poll()
+            self.assertEqual(sum(bool(each.call.unread_bytes) for each in unread), left)
+        self.assertTrue(all(map(runs, waiting)))
 
     def test_clients_that_are_too_slow_make_room(self) -> None:
         """Only as many lose their responses as necessary, and never one that reads fast enough."""
@@ -149,7 +194,7 @@ class ReadMemoryTests(SynchronousTestCase):
     def test_random_reads(self) -> None:
         """While reads come, grow and are cancelled, the limit holds. All end, and nothing is left."""
         for seed in range(20):
-            random, peers = Random(seed), [connection() for _ in range(8)]
+            random, peers = Random(seed), [connection_of("") for _ in range(8)]
             reads: list[ReadReservation] = []
             calls: list[SlowCall] = []
             for step in range(5_000):
@@ -166,11 +211,14 @@ class ReadMemoryTests(SynchronousTestCase):
                     self.pool.grow(read, read.wanted_bytes + 50 * MIB)
                 elif runs(read):
                     reads.remove(self.respond(read))
-                random.choice(calls).unread_bytes = 0
+                reader = random.choice(calls)
+                reader.unread_bytes = 0
+                reader.peer.sender.notify()
                 self.poll()
                 self.assertLessEqual(self.pool.held_bytes, self.pool.limit_bytes)
             for call in calls:
                 call.unread_bytes = 0
+                call.peer.sender.notify()
             self.poll()
             self.assertEqual((reads, self.pool.waiting_bytes, self.pool._connections), ([], 0, {}))
             self.assertEqual(self.clock.getDelayedCalls(), [])
