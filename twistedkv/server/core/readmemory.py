@@ -104,6 +104,7 @@ class HeldSizes[K: Hashable]:
     def __init__(self) -> None:
         self.sizes: dict[K, int] = {}
         self.total_bytes = 0
+        self._max_bytes = 0  # No item is larger. This saves most searches for the largest.
 
     @property
     def counted_bytes(self) -> int:
@@ -114,9 +115,11 @@ class HeldSizes[K: Hashable]:
         """Whether ``item``, new or not, may have this size without raising :attr:`counted_bytes` above the limit."""
         present_bytes = self.sizes.get(item, 0)
         total_bytes = self.total_bytes - present_bytes + size_bytes
-        if total_bytes <= limit_bytes:
+        if total_bytes - size_bytes <= limit_bytes:
             return True
-        largest_bytes = max(self.sizes.values(), default=0)
+        if not present_bytes and total_bytes - max(self._max_bytes, size_bytes) > limit_bytes:
+            return False
+        largest_bytes = self._max_bytes = max(self.sizes.values(), default=0)
         if present_bytes == largest_bytes:  # The largest item may always grow, so reads cannot all wait for each other.
             return True
         return total_bytes - max(largest_bytes, size_bytes) <= limit_bytes
@@ -125,6 +128,7 @@ class HeldSizes[K: Hashable]:
         """Add an item, or change its size."""
         self.total_bytes += size_bytes - self.sizes.get(item, 0)
         self.sizes[item] = size_bytes
+        self._max_bytes = max(self._max_bytes, size_bytes)
 
     def discard(self, item: K) -> None:
         """Remove an item if it is there."""
@@ -193,7 +197,7 @@ class _Connection:
     read_bytes: int = 0  # The bytes that the client has read since that check.
 
     def has_room(self, reservation: ReadReservation) -> bool:
-        if self.running >= CONNECTION_READS:
+        if self.running >= CONNECTION_READS or self.sender.dropped_calls:
             return False
         return self.held.has_room(reservation, reservation.running_bytes, CONNECTION_BYTES // 2)
 

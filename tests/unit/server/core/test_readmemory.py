@@ -13,7 +13,14 @@ from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.rpc import CallPeer, ServerMethod
 from twistedkv.scheduling.fairness import ConnectionClient
 from twistedkv.server.core import readmemory
-from twistedkv.server.core.readmemory import CONNECTION_READS, POLL_S, READ_RATE_POLLS, ReadMemory, ReadReservation
+from twistedkv.server.core.readmemory import (
+    CONNECTION_READS,
+    POLL_S,
+    READ_RATE_POLLS,
+    HeldSizes,
+    ReadMemory,
+    ReadReservation,
+)
 
 MIB = 1 << 20
 METHOD = ServerMethod(RANGE, lambda call: None)
@@ -181,6 +188,27 @@ class ReadMemoryTests(SynchronousTestCase):
         other = self.reserve(200 * MIB)
         self.assertEqual(self.failureResultOf(reads[-1].turn).value.code, Code.RESOURCE_EXHAUSTED)
         self.assertNoResult(other.turn)
+
+    def test_dropped_calls_are_not_begun(self) -> None:
+        """A read that is not cancelled with its connection, because it belongs to a change, begins afterwards."""
+        peer = connection_of("ann")
+        running, waiting = (self.reserve(100 * MIB, peer) for _ in range(2))
+        peer.sender.dropped_calls = 1
+        self.pool.release(running)
+        self.assertEqual([runs(waiting), runs(self.reserve(1, peer)), runs(self.reserve(2 * MIB))], [0, 0, 1])
+        peer.sender.dropped_calls = 0
+        peer.sender.notify()
+        self.poll()
+        self.assertTrue(runs(waiting))
+
+    def test_the_largest_item_never_counts(self) -> None:
+        random, held = Random(1), HeldSizes()
+        for _ in range(2_000):
+            item, size = random.randrange(8), random.randrange(1, 50)
+            after = {**held.sizes, item: size}.values()
+            is_largest = held.sizes.get(item, 0) == max(held.sizes.values(), default=0)
+            self.assertEqual(held.has_room(item, size, 60), is_largest or sum(after) - max(after) <= 60)
+            held.set(item, size) if random.random() < 0.5 else held.discard(item)
 
     def test_a_stop(self) -> None:
         peer = connection()
