@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember
 from tests.support.protocols.calls import NarrowCall, RecordedCall
-from twistedkv.api.services.snapshot import BLOB_BYTES, MAX_DOWNLOADS, READ_BYTES
+from twistedkv.api.services.snapshot import BLOB_BYTES, MAX_DOWNLOADS, READ_BYTES, STALLED_S
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.membership_pb2 import ClusterVersionSetRequest
 from twistedkv.pb.rpc_pb2 import CompactionRequest, PutRequest, SnapshotResponse
@@ -68,6 +68,22 @@ class SnapshotStreamTests(SynchronousTestCase):
         for call in calls:
             call.leave()
         self.assertIsNone(self.member.call("Snapshot").error)
+
+    def test_a_stalled_download_gives_up_its_place(self) -> None:
+        """That happens only when the place is needed, and never to a client that is slow but reads."""
+        *slow, stalled = [self.member.begin("Snapshot", kind=NarrowCall) for _ in range(MAX_DOWNLOADS)]
+        self.member.turn()
+        for _ in range(3):
+            self.member.clock.advance(STALLED_S / 2)
+            for call in slow:
+                call.read()
+        self.member.clock.advance(STALLED_S / 2)
+        self.assertFalse(stalled.done)
+        new = self.member.begin("Snapshot", kind=NarrowCall)
+        self.member.turn()
+        self.assertEqual((stalled.error.code, len(new.sent)), (Code.UNAVAILABLE, 1))
+        self.assertEqual(self.member.call("Snapshot").error.code, Code.RESOURCE_EXHAUSTED)
+        self.assertFalse(any(call.done for call in slow))
 
     def test_a_client_that_leaves(self) -> None:
         """Whenever the client leaves, the file is deleted and compaction continues."""
