@@ -520,7 +520,7 @@ def _build_requests(
         alarms=applier.alarms,
     )
     apply_wait = ApplyWait(applier, reactor, timeout_s)
-    read_memory = ReadMemory(reactor, config.memory)
+    read_memory = ReadMemory(reactor, host.memory)
     return RequestParts(
         ids, timeout_s, waiters, proposals, proposer, reads, apply_wait, hub, leases, quota, read_memory
     )

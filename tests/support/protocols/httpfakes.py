@@ -20,6 +20,7 @@ from twistedkv.api.v2.access import RootCheck, V2AccessControl
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.api.v2.keys import KeysEndpoint
 from twistedkv.api.v2.site import V2Site
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.errors import EmptyKeyError
 from twistedkv.gocompat.forms import FORM_TYPE
 from twistedkv.pb import rpc_pb2
@@ -212,7 +213,7 @@ class InstantLog:
             alarms=Alarms(),
             access=access,
             cluster_id=0xABCDEF,
-            memory=ReadMemory(Clock()),
+            memory=ReadMemory(Clock(), MemoryAccount()),
             node=self,
             proposer=self,
             reads=self,

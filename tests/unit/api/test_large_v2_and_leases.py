@@ -57,10 +57,10 @@ class V2Case(SlicedCase):
         self.successResultOf(self.member.member.state.database.flush())
         self.slice_finely()
 
-    def send(self, method: str, target: str) -> RecordingWriter:
+    def send(self, method: str, target: str, peer=PEER) -> RecordingWriter:
         path, _, query = target.partition("?")
         writer = RecordingWriter()
-        self.leave = self.site.serve(V2Request(method, f"/v2/{path}", query, (), b"", PEER), writer)
+        self.leave = self.site.serve(V2Request(method, f"/v2/{path}", query, (), b"", peer), writer)
         self.member.turn()
         return writer
 
@@ -136,7 +136,7 @@ class V2MemoryTests(V2Case):
         self.unread = self.send("GET", "keys/d")
         self.unread.unsent_bytes = 1000
         self.body(self.unread)
-        self.waiting = self.send("GET", "keys/d?sorted=true")
+        self.waiting = self.send("GET", "keys/d?sorted=true", PEER._replace(port=4712))
         self.member.clock.pump([TURN_S] * 50)
         self.assertEqual((self.waiting.answers, self.tree._listings), ([], set()))
 

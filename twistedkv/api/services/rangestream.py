@@ -123,7 +123,8 @@ class RangeStreamService:
         """Freeze the range of a stream, and close the oldest views until there is room for it."""
         store = self.applier.store
         size_bytes = bytes_to_freeze(store.index, request)
-        while not self.view_sizes.has_room(call, size_bytes, self.reader.memory.limit.scaled(VIEWS_BYTES)):
+        limit_bytes = self.reader.memory.account.allowance(VIEWS_BYTES, held_bytes=0)
+        while not self.view_sizes.has_room(call, size_bytes, limit_bytes):
             self._close_view(next(iter(self._views)))
         self._views[call] = store.frozen([request])
         self.view_sizes.set(call, size_bytes)

@@ -10,6 +10,8 @@ needs the room. Small reads have memory of their own, so that they never wait fo
 
 Unread responses are polled. Once a client is known to be too slow, that ends until its connection is active again.
 
+Under a memory limit, the pools shrink as the member's memory account fills.
+
 A single read may be larger than any of these limits, so each applies to the sum without the largest item. Only the
 memory limit of the process restricts a single read, and never by an estimate: a read is refused if its counted response
 exceeds the free memory, or ended if the memory runs out while it runs. The estimate does not know old values, so a read
@@ -36,7 +38,8 @@ from typing import Final, Protocol
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-from twistedkv.config.memory import UNLIMITED, MemoryLimit
+from twistedkv.config.memory import MemoryLimit
+from twistedkv.config.memoryaccount import MemoryAccount, Part
 from twistedkv.errors import Code, KVError, RPCError, StoppedError
 from twistedkv.protocols.limitlog import caused_by
 from twistedkv.protocols.rpc import Call, CallPeer
@@ -65,6 +68,7 @@ POLLED_RESPONSES = 500  # One poll measures at most this many responses of a con
 MIN_READ_FRACTION = 1 / 30
 READ_RATE_POLLS = 100
 
+_RECHECK_BYTES: Final = 64 << 10  # Under a memory limit, a pool asks the account again after reads of this size in all.
 _CALL_BYTES: Final = 2_000  # The memory of a call, without its request.
 _REQUEST_COPIES: Final = 4  # A request is held both as received and decoded, which takes several times its size.
 
@@ -199,23 +203,28 @@ class _Connection:
     def has_room(self, reservation: ReadReservation) -> bool:
         if self.running >= CONNECTION_READS or self.sender.dropped_calls:
             return False
-        return self.held.has_room(reservation, reservation.running_bytes, CONNECTION_BYTES // 2)
+        share_bytes = min(CONNECTION_BYTES, reservation.pool.limit_bytes) // 2  # No connection fills a pool alone.
+        return self.held.has_room(reservation, reservation.running_bytes, share_bytes)
 
 
 class ReadPool:
     """Memory that reads share. Clients take turns, then their connections; a connection's reads keep their order.
 
     Args:
-        limit: returns the limit in bytes.
+        full_bytes: returns the size of the pool without a memory limit.
 
     Attributes:
+        limit_bytes: the limit for :attr:`held_bytes`.
         waiting_bytes: the memory that the waiting reads hold; at most :data:`WAITING_BYTES`.
     """
 
-    def __init__(self, clock: IReactorTime, limit: Callable[[], int]) -> None:
-        self.waiting_bytes = 0
+    def __init__(self, clock: IReactorTime, account: MemoryAccount, full_bytes: Callable[[], int]) -> None:
+        self.limit_bytes = self.waiting_bytes = 0
         self._clock = clock
-        self._limit = limit
+        self._account = account
+        self._full_bytes = full_bytes
+        self._max_waiting_bytes = 0
+        self._recheck_bytes = 0  # The limits are updated after reads have asked for this much more.
         self._held = HeldSizes[ReadReservation]()
         self._connections: dict[int, _Connection] = {}
         # The connections with waiting reads, by client, in the order of their turns.
@@ -229,9 +238,9 @@ class ReadPool:
         self._stopped = False
 
     @property
-    def limit_bytes(self) -> int:
-        """The limit for :attr:`held_bytes`."""
-        return self._limit()
+    def size_bytes(self) -> int:
+        """The memory of all waiting, running and unread reads."""
+        return self._held.total_bytes + self.waiting_bytes
 
     @property
     def held_bytes(self) -> int:
@@ -246,6 +255,9 @@ class ReadPool:
             connection = self._connections[key] = _Connection(key, call.peer.sender, call.peer.sender.client)
             connection.sender.listeners[connection] = partial(self._note_activity, connection)
         reservation = ReadReservation(self, connection, call, size_bytes)
+        self._recheck_bytes -= reservation.running_bytes
+        if self._recheck_bytes < 0:
+            self._update_limits()
         is_next = not (self._is_full or connection.waiting)
         if is_next and connection.has_room(reservation) and self._has_room(reservation):
             self._begin(reservation)
@@ -258,9 +270,10 @@ class ReadPool:
 
         The share of the connection does not apply: a running read must not wait until its own client reads.
         """
-        if size_bytes <= reservation.wanted_bytes:
+        if size_bytes <= reservation.wanted_bytes or reservation.phase is not _Phase.RUNNING:
             return
         reservation.wanted_bytes = size_bytes
+        self._update_limits()
         if self._has_room(reservation):
             self._hold(reservation, reservation.running_bytes)
         else:
@@ -269,10 +282,10 @@ class ReadPool:
             self._is_full = True
             self._schedule_poll()
 
-    def release(self, reservation: ReadReservation) -> None:
+    def release(self, reservation: ReadReservation, *, has_response: bool = True) -> None:
         """Release the memory of a read that has ended in any way.
 
-        A response that the client has not read still counts.
+        With ``has_response``, what the client has not read still counts.
         """
         connection = reservation.connection
         if reservation.phase is _Phase.WAITING:
@@ -281,7 +294,7 @@ class ReadPool:
         elif reservation.phase is _Phase.RUNNING:
             connection.running -= 1
             self._growing.pop(reservation, None)
-            if reservation.call.unsent_bytes and not self._stopped:
+            if has_response and reservation.call.unsent_bytes and not self._stopped:
                 self._keep_unread(reservation)
             else:
                 self._end(reservation)
@@ -299,6 +312,11 @@ class ReadPool:
         for reservation in list(self._growing):
             _wake(reservation, StoppedError())
 
+    def _update_limits(self) -> None:
+        self.limit_bytes = self._account.allowance(self._full_bytes(), self._held.total_bytes)
+        self._max_waiting_bytes = self._account.allowance(WAITING_BYTES, self.waiting_bytes)
+        self._recheck_bytes = _RECHECK_BYTES if self._account.limit.is_limited else 0
+
     # --- waiting -----------------------------------------------------------------------------------
 
     def _enqueue(self, reservation: ReadReservation) -> None:
@@ -308,7 +326,9 @@ class ReadPool:
         connection.waiting_bytes += reservation.request_bytes
         self.waiting_bytes += reservation.request_bytes
         self._queue.setdefault(connection.client, {})[connection] = None
-        while self.waiting_bytes > WAITING_BYTES:
+        # If the limit has fallen, the queue shrinks a little with each new read, and not in one long turn.
+        max_bytes = max(self._max_waiting_bytes, self.waiting_bytes - 2 * reservation.request_bytes)
+        while self.waiting_bytes > max_bytes:
             # Refuse a read of the busiest client. If the new read were refused, one client could have the reads of all
             # others refused.
             of_client = max(self._queue.values(), key=lambda queue: sum(read.waiting_bytes for read in queue))
@@ -380,7 +400,7 @@ class ReadPool:
     # --- running -----------------------------------------------------------------------------------
 
     def _has_room(self, reservation: ReadReservation) -> bool:
-        return self._held.has_room(reservation, reservation.running_bytes, self._limit())
+        return self._held.has_room(reservation, reservation.running_bytes, self.limit_bytes)
 
     def _begin(self, reservation: ReadReservation) -> None:
         reservation.phase = _Phase.RUNNING
@@ -427,6 +447,7 @@ class ReadPool:
     def _poll(self) -> None:
         """Give other reads the memory that clients have freed, and then that of clients which are too slow."""
         self._timer = None
+        self._update_limits()
         self._polled = {connection: None for connection in self._polled if self._measure(connection)}
         self._grant()
         if self._is_full:
@@ -480,15 +501,19 @@ class ReadMemory:
 
     Attributes:
         views: the memory that each open RangeStream may keep for its revision; see
-            :mod:`twistedkv.api.services.rangestream`.
+            :mod:`twistedkv.api.services.rangestream`. The account leaves it out, because the store has the same data.
     """
 
-    def __init__(self, clock: IReactorTime, memory: MemoryLimit = UNLIMITED) -> None:
-        self.limit = memory.hard
-        self.tiny = ReadPool(clock, lambda: memory.scaled(TINY_READS_BYTES))
-        self.small = ReadPool(clock, lambda: memory.scaled(SMALL_READS_BYTES))
-        self.large = ReadPool(clock, lambda: memory.scaled(LARGE_READS_BYTES))
+    def __init__(self, clock: IReactorTime, account: MemoryAccount) -> None:
+        self.account = account
+        self.limit = account.limit.hard
+        self.tiny = ReadPool(clock, account, lambda: TINY_READS_BYTES)
+        self.small = ReadPool(clock, account, lambda: SMALL_READS_BYTES)
+        self.large = ReadPool(clock, account, lambda: LARGE_READS_BYTES)
         self.views = HeldSizes[Call]()
+        self._leave_account = account.add(
+            Part.RESPONSES, lambda: self.tiny.size_bytes + self.small.size_bytes + self.large.size_bytes
+        )
 
     def reserve(self, call: ReadCall, size_bytes: int) -> ReadReservation:
         """See :meth:`ReadPool.reserve`."""
@@ -540,6 +565,8 @@ class ReadMemory:
         self.tiny.stop()
         self.small.stop()
         self.large.stop()
+        leave_account, self._leave_account = self._leave_account, lambda: None
+        leave_account()
 
 
 def within_memory[T](limit: MemoryLimit, steps: Steps[T], size: Callable[[], int]) -> Steps[T]:

@@ -8,6 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.protocols.calls import SlowCall
 from tests.support.selection import slow
 from twistedkv.config.memory import MemoryLimit
+from twistedkv.config.memoryaccount import MemoryAccount, Part
 from twistedkv.errors import Code, StoppedError
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.rpc import CallPeer, ServerMethod
@@ -44,7 +45,7 @@ class ReadMemoryTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.clock = Clock()
-        self.memory = ReadMemory(self.clock)
+        self.memory = ReadMemory(self.clock, MemoryAccount())
         self.pool = self.memory.large
 
     def reserve(self, size_bytes: int, peer: CallPeer | None = None) -> ReadReservation:
@@ -79,12 +80,58 @@ class ReadMemoryTests(SynchronousTestCase):
 
     def test_memory_limit(self) -> None:
         """Under a memory limit, fewer reads run at a time, and one that cannot fit is refused."""
-        self.memory = ReadMemory(self.clock, MemoryLimit(256 * MIB))
+        self.memory = ReadMemory(self.clock, MemoryAccount(MemoryLimit(256 * MIB)))
         self.assertEqual(
             self.assertRaises(readmemory.ResponseTooLargeError, self.memory.check, 200 * MIB).code,
             Code.RESOURCE_EXHAUSTED,
         )
         self.assertEqual([runs(self.reserve(20 * MIB)) for _ in range(3)], [True, True, False])
+
+    def limit_memory(self) -> MemoryAccount:
+        account = MemoryAccount(MemoryLimit(256 * MIB))
+        self.memory = ReadMemory(self.clock, account)
+        self.pool = self.memory.large
+        return account
+
+    def test_the_account_has_all_phases(self) -> None:
+        account, peer = self.limit_memory(), connection()
+        unread = self.respond(self.reserve(20 * MIB, peer))
+        waiting, running = self.reserve(20 * MIB, peer), self.reserve(1_000)
+        self.assertEqual(account.used_bytes(Part.RESPONSES), 20 * MIB + 1_000 + 3 * waiting.request_bytes)
+        for each in (waiting, running):
+            each.pool.release(each)
+        unread.call.unread_bytes = 0
+        self.poll()
+        self.assertEqual(account.used_bytes(), 0)
+        self.reserve(1_000)
+        self.memory.stop()
+        self.assertEqual(account.used_bytes(), 0)
+
+    def test_fewer_reads_run_when_keys_take_the_memory(self) -> None:
+        account = self.limit_memory()
+        for key_bytes, count in ((0, 7), (90 * MIB, 4)):
+            account.add(Part.KEYS, lambda size=key_bytes: size)
+            reads = [self.reserve(5 * MIB) for _ in range(10)]
+            self.assertEqual(sum(map(runs, reads)), count)
+            for each in reversed(reads):
+                self.pool.release(each)
+
+    def test_a_connection_leaves_others_room_under_a_memory_limit(self) -> None:
+        """That holds for its responses, and for its waiting reads, of which it loses only a few at a time."""
+        account, peer, refused = self.limit_memory(), connection(), []
+
+        def read() -> None:
+            reservation = self.reserve(500_000, peer)
+            self.respond(reservation) if runs(reservation) else reservation.turn.addErrback(refused.append)
+
+        for _ in range(10_000):
+            read()
+        self.assertApproximates(self.memory.small.waiting_bytes, readmemory.WAITING_BYTES // 8, 2_000)
+        self.assertTrue(runs(self.reserve(500_000)))
+        account.add(Part.KEYS, lambda: 96 * MIB)
+        refused.clear()
+        read()
+        self.assertEqual(len(refused), 2)
 
     def test_many_connections_give_a_client_no_more_turns(self) -> None:
         noisy = [self.reserve(100 * MIB, connection_of("noisy")) for _ in range(20)]
