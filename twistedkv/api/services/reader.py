@@ -12,7 +12,7 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, cast
+from typing import Any, Final, NamedTuple, cast
 
 from twisted.internet.defer import Deferred, DeferredSemaphore
 from twisted.python.failure import Failure
@@ -22,7 +22,7 @@ from twistedkv.errors import CompactedError, NoDatabaseError
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call
 from twistedkv.scheduling.fairness import Client, ContentionDetector, FairQueue
-from twistedkv.scheduling.slices import Steps, asking
+from twistedkv.scheduling.slices import Steps, asking, at_once
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.readmemory import ReadMemory, ReadReservation
 from twistedkv.server.persistence.database import MemberDatabase
@@ -38,6 +38,7 @@ from twistedkv.storage.mvcc.sizes import bytes_to_read
 SHARED_KEYS = LOOKUP_KEYS
 # While other clients use the member, one client may have only this many long queries on the storage thread.
 CLIENT_QUERIES = 2
+_QUICK_RANGES: Final = 4  # The size of this many ranges is estimated at once, unless they are at old revisions.
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +46,15 @@ class MemoryRequest:
     """A read yields this to wait until it may hold ``size_bytes``, if its response is larger than the data it read."""
 
     size_bytes: int
+
+
+class _Read[T](NamedTuple):
+    """The arguments of :meth:`ReadRunner.read`."""
+
+    call: Call
+    ranges: Sequence[RangeRequest]
+    begin: Callable[[], Steps[T]]
+    request: Operation
 
 
 @dataclass(kw_only=True, eq=False)
@@ -84,48 +94,59 @@ class ReadRunner:
                 snapshot replaces the state.
             request: its response is counted if the estimate is too large for the memory limit, or turns out too low.
         """
-        return self.slicer.run(self._read(call, ranges, begin, request), call.client)
-
-    def _read[T](
-        self, call: Call, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[T]], request: Operation
-    ) -> Steps[T]:
         store = self.applier.store
-        reservation = self.memory.reserve(call, (yield from bytes_to_read(store, ranges)))
-        try:
-            if reservation.turn is not None:
-                yield reservation.turn
-                yield from reservation.grow((yield from bytes_to_read(store, ranges)))
-            limit, check_size = self.memory.limit, None
-            if not limit.is_limited:
-                request = None
-            elif reservation.wanted_bytes > limit.max_read_bytes:
-                check_size = self.memory.check
-            while True:
-                applied_index = self.applier.applied_index
-                self.check(call, ranges)
-                pin = self.sweeper.pin()
-                queries = _Queries(self._lookups, self._scans, reservation, call.client)
-                try:
-                    if request is not None and check_size is not None:
-                        counting = asking(self.applier.executor.response_bytes(request, call.is_json), queries.ask)
-                        check_size((yield from self.memory.guarded(reservation, counting)))
-                        request = None
-                        continue  # The permissions may have changed meanwhile.
-                    if request is not None:
-                        queries.max_bytes = reservation.wanted_bytes + limit.margin_bytes
-                    return (yield from self.memory.guarded(reservation, asking(begin(), queries.ask)))
-                except _UnderestimatedError:
-                    check_size = self.memory.check_possible
-                    continue
-                except RevisionGoneError:
-                    raise CompactedError from None
-                except RowsGoneError:
-                    pass
-                finally:
-                    self.sweeper.unpin(pin)
-                yield from self._check_replaced(applied_index)
-        finally:
-            reservation.pool.release(reservation)
+        read = _Read(call, ranges, begin, request)
+        if len(ranges) <= _QUICK_RANGES and not any(0 < each.revision < store.revision for each in ranges):
+            return self._reserve(at_once(bytes_to_read(store, ranges)), read)
+        # The estimate takes a turn, too. Otherwise a burst would wait in the slicer's queue, which has no limit.
+        reservation = self.memory.reserve(call, 0)
+        estimate = self._in_turn(reservation, call, lambda: bytes_to_read(store, ranges))
+        estimate.addBoth(_release, reservation, has_response=False)
+        return estimate.addCallback(self._reserve, read)
+
+    def _reserve[T](self, size_bytes: int, read: _Read[T]) -> Deferred[T]:
+        reservation = self.memory.reserve(read.call, size_bytes)
+        steps = partial(self._read, read, reservation, reservation.turn is not None)
+        return self._in_turn(reservation, read.call, steps).addBoth(_release, reservation)
+
+    def _in_turn[T](self, reservation: ReadReservation, call: Call, steps: Callable[[], Steps[T]]) -> Deferred[T]:
+        if reservation.turn is None:
+            return self.slicer.run(steps(), call.client)
+        return reservation.turn.addCallback(lambda _: self.slicer.run(steps(), call.client))
+
+    def _read[T](self, read: _Read[T], reservation: ReadReservation, has_waited: bool) -> Steps[T]:
+        call, ranges, begin, request = read
+        if has_waited:
+            yield from reservation.grow((yield from bytes_to_read(self.applier.store, ranges)))
+        limit, check_size = self.memory.limit, None
+        if not limit.is_limited:
+            request = None
+        elif reservation.wanted_bytes > limit.max_read_bytes:
+            check_size = self.memory.check
+        while True:
+            applied_index = self.applier.applied_index
+            self.check(call, ranges)
+            pin = self.sweeper.pin()
+            queries = _Queries(self._lookups, self._scans, reservation, call.client)
+            try:
+                if request is not None and check_size is not None:
+                    counting = asking(self.applier.executor.response_bytes(request, call.is_json), queries.ask)
+                    check_size((yield from self.memory.guarded(reservation, counting)))
+                    request = None
+                    continue  # The permissions may have changed meanwhile.
+                if request is not None:
+                    queries.max_bytes = reservation.wanted_bytes + limit.margin_bytes
+                return (yield from self.memory.guarded(reservation, asking(begin(), queries.ask)))
+            except _UnderestimatedError:
+                check_size = self.memory.check_possible
+                continue
+            except RevisionGoneError:
+                raise CompactedError from None
+            except RowsGoneError:
+                pass
+            finally:
+                self.sweeper.unpin(pin)
+            yield from self._check_replaced(applied_index)
 
     def _check_replaced(self, applied_index: int) -> Steps[None]:
         """Raise unless a snapshot has replaced the state since ``applied_index``, so that the read can begin again."""
@@ -133,6 +154,11 @@ class ReadRunner:
         installed = yield _ask(self.database, query)
         if installed > self.applier.applied_index:  # The database has the snapshot, but loading it has failed so far.
             raise NoDatabaseError
+
+
+def _release[T](result: T, reservation: ReadReservation, *, has_response: bool = True) -> T:
+    reservation.pool.release(reservation, has_response=has_response)
+    return result
 
 
 class _UnderestimatedError(Exception):

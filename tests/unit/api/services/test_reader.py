@@ -8,7 +8,8 @@ from tests.support.protocols.calls import RecordedCall, SlowCall
 from tests.support.protocols.grpcpeers import Counts, H2Client
 from tests.support.protocols.httpfakes import RecordingWriter
 from twistedkv.api.http.gateway import JSONGateway
-from twistedkv.errors import CompactedError, NoDatabaseError, PermissionDeniedError, UserEmptyError
+from twistedkv.config.memoryaccount import Part
+from twistedkv.errors import Code, CompactedError, NoDatabaseError, PermissionDeniedError, UserEmptyError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.history_pb2 import TimesRequest
@@ -283,6 +284,28 @@ class HungDatabaseTests(ReaderCase):
                 self.assertIsInstance(self.member.call("Times", TimesRequest(revisions=[2])).error, NoDatabaseError)
             self.assertEqual(sum("has not answered" in warning for warning in warnings), silences)
             worker.release()
+
+
+class BurstTests(ReaderCase):
+    def test_a_burst_is_limited_before_it_reaches_the_slicer(self) -> None:
+        """Reads that are refused or cancelled release their memory, and the others are answered."""
+        self.start()
+        self.patch(readmemory, "WAITING_BYTES", 50_000)
+        slicer, peer = self.member.member.host.slicer, CallPeer("192.0.2.7", 4711, None, True)
+        slicer.budget_s, slicer.pause_s = 0, readmemory.POLL_S
+        self.put(b"other", b"")
+        for revision in (0, self.member.store.revision - 1):
+            request = pb.RangeRequest(key=b"k", range_end=b"l", revision=revision)
+            calls = [self.begin("Range", request, peer) for _ in range(100)]
+            self.assertEqual(calls[-1].error.code, Code.RESOURCE_EXHAUSTED)
+            self.assertLessEqual(len(slicer._queue), 2 * readmemory.CONNECTION_READS)
+            for call in (calls[5], calls[15]):
+                call.leave()
+            while slicer._queue:
+                self.settle()
+            self.assertTrue(all(call.done for call in calls))
+            self.assertEqual([number for number, call in enumerate(calls[:20]) if not call.sent], [5, 15])
+            self.assertEqual(self.memory.account.used_bytes(Part.RESPONSES), 0)
 
 
 class TransportTests(ReaderCase):
