@@ -61,7 +61,7 @@ CONNECTION_READS = 8  # At most this many reads of a connection run at a time. M
 WAITING_BYTES = 128 << 20  # The limit for the requests that wait for their turn.
 
 POLL_S = 0.02  # The time between two measurements of the unread responses.
-POLLED_RESPONSES = 500  # One poll measures at most this many responses of a connection, and discards as many in all.
+POLLED_RESPONSES = 500  # One poll measures about this many responses, and discards at most as many.
 # A client is too slow if it reads less than this fraction of its responses in READ_RATE_POLLS measurements, because it
 # would need more than a minute for them. Measurements are counted instead of seconds, so that a pause of the member
 # does not count against its clients.
@@ -197,7 +197,7 @@ class _Connection:
     blocked_bytes: int = 0  # The sum of their ``blocked_bytes``.
     # The memory held by running and unread reads.
     held: HeldSizes[ReadReservation] = field(default_factory=HeldSizes)
-    polls: int = 0  # The number of polls since the client's read rate was last checked.
+    checked_poll: int = 0  # The poll at which the client's read rate was last checked.
     read_bytes: int = 0  # The bytes that the client has read since that check.
 
     def has_room(self, reservation: ReadReservation) -> bool:
@@ -232,7 +232,8 @@ class ReadPool:
         self._growing: dict[ReadReservation, None] = {}  # Running reads that wait for more memory.
         self._is_full = False  # Whether a read waits for the pool's limit, not only for its connection's.
         self._is_granting = False
-        self._polled: dict[_Connection, None] = {}  # The connections whose unread responses may have changed.
+        self._polls = 0
+        self._polled = OrderedDict[_Connection, None]()  # The connections whose unread responses may have changed.
         self._too_slow: dict[_Connection, None] = {}
         self._timer: IDelayedCall | None = None
         self._stopped = False
@@ -426,6 +427,8 @@ class ReadPool:
 
     def _keep_unread(self, reservation: ReadReservation) -> None:
         call, connection = reservation.call, reservation.connection
+        if not connection.unread:
+            connection.checked_poll = self._polls
         earlier_part = connection.unread.get(call)
         if earlier_part is not None:  # A stream continues only when its client has read the earlier part.
             connection.read_bytes += connection.held.sizes[earlier_part]
@@ -448,7 +451,15 @@ class ReadPool:
         """Give other reads the memory that clients have freed, and then that of clients which are too slow."""
         self._timer = None
         self._update_limits()
-        self._polled = {connection: None for connection in self._polled if self._measure(connection)}
+        self._polls += 1
+        left = POLLED_RESPONSES
+        for connection in list(islice(self._polled, left)):
+            left -= len(connection.unread)
+            del self._polled[connection]
+            if self._measure(connection):
+                self._polled[connection] = None
+            if left <= 0:
+                break
         self._grant()
         if self._is_full:
             self._make_room()
@@ -471,13 +482,12 @@ class ReadPool:
             reservation.blocked_bytes = blocked_bytes
             if not blocked_bytes:  # The size may change while the connection is not active.
                 connection.unmeasured = len(connection.unread)
-        connection.polls += 1
         if connection.read_bytes >= connection.blocked_bytes * MIN_READ_FRACTION:
             self._too_slow.pop(connection, None)
-            connection.polls = connection.read_bytes = 0
-        elif connection.polls >= READ_RATE_POLLS:
+            connection.checked_poll, connection.read_bytes = self._polls, 0
+        elif self._polls - connection.checked_poll >= READ_RATE_POLLS:
             self._too_slow[connection] = None
-            connection.polls = connection.read_bytes = 0
+            connection.checked_poll, connection.read_bytes = self._polls, 0
         return bool(connection.unread) and (connection.unmeasured > 0 or connection not in self._too_slow)
 
     def _make_room(self) -> None:

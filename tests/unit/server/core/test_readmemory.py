@@ -183,6 +183,14 @@ class ReadMemoryTests(SynchronousTestCase):
             self.assertEqual(len(self.pool._held.sizes), left)
         self.assertEqual((self.clock.getDelayedCalls(), peer.sender.listeners), ([], {}))
 
+    def test_many_connections_are_measured_in_several_polls(self) -> None:
+        self.patch(readmemory, "POLLED_RESPONSES", 3)
+        for each in [self.respond(self.reserve(2 * MIB)) for _ in range(9)]:
+            each.call.unread_bytes = 0
+        for left in (6, 3, 0):
+            self.poll()
+            self.assertEqual(len(self.pool._held.sizes), left)
+
     def test_any_of_many_responses_is_measured_after_activity(self) -> None:
         self.patch(readmemory, "POLLED_RESPONSES", 3)
         peer = connection_of("ann")
@@ -197,7 +205,7 @@ class ReadMemoryTests(SynchronousTestCase):
     def test_many_responses_are_discarded_in_several_polls(self) -> None:
         self.patch(readmemory, "POLLED_RESPONSES", 3)
         unread = [self.respond(self.reserve(25 * MIB)) for _ in range(10)]
-        self.poll(READ_RATE_POLLS)
+        self.poll(READ_RATE_POLLS + 4)
         waiting = [self.reserve(200 * MIB) for _ in range(2)]
         for left in (7, 4, 2):
             self.poll()
