@@ -76,6 +76,10 @@ def h2_incomplete(size_bytes: int) -> bytes:
     return H2_OPENING + h2_head("/0", flags=0) + h2_data(size_bytes)
 
 
+def h2_calls(size_bytes: int) -> bytes:
+    return H2_OPENING + b"".join(h2_head("/never", 2 * number + 1) for number in range(size_bytes // CALL_BYTES))
+
+
 def window_of(client: Recorder) -> int:
     """The window in the first SETTINGS."""
     size = int.from_bytes(client.received[:3])

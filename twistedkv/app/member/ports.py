@@ -1,6 +1,7 @@
 """The ports for clients and for monitoring, as the options describe them."""
 
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from math import inf
 from typing import Any, Final
 
@@ -89,7 +90,8 @@ class ClientPorts(Collector):
         self._max_message_bytes = config.max_request_bytes + GRPC_OVERHEAD_BYTES
         self._wall_s = wall_s
         self._on_client = on_client
-        self._limits = HTTP2Limits(concurrent_streams=min(config.max_concurrent_streams, 2**31 - 1))
+        limits = HTTP2Limits(concurrent_streams=min(config.max_concurrent_streams, 2**31 - 1))
+        self._limits = replace(limits, unsent_bytes=min(limits.unsent_bytes, memory.limit.hard.size_bytes // 4))
         # Over TLS, etcd serves gRPC through Go's HTTP server (embed/serve.go), which does not limit the clients' pings,
         # so we limit them only without TLS. Go's server sends no pings either, but we do, to detect dead clients.
         self._policed, self._free = (

@@ -75,7 +75,7 @@ class MemberDatabase:
         self.has_several_primaries = Capabilities.of(self.backend).has_several_primaries
         self._store = self.applier.store
         if self.is_remote:
-            self._store.replaced = ReplacedPairs()
+            self._store.replaced = ReplacedPairs(self.memory)
         self._v2 = self.applier.v2
         # The part of the store's batch that was reported to the write-behind.
         self._reported_rows = self._reported_bytes = 0

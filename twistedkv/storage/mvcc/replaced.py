@@ -13,6 +13,7 @@ from collections import deque
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.storage.backend import last_of
 from twistedkv.storage.mvcc.chunks import REVISION, WIDTH, IndexChunk
 
@@ -33,7 +34,8 @@ _replaced_at: Final = attrgetter("replaced_at")
 class ReplacedPairs:
     """The most recently replaced pairs, by key."""
 
-    def __init__(self) -> None:
+    def __init__(self, memory: MemoryLimit = UNLIMITED) -> None:
+        self._memory = memory
         self.size_bytes = 0
         self._items: dict[bytes, list[_Item]] = {}  # The oldest item of a key comes first.
         self._order: deque[bytes] = deque()  # The key of each item, oldest first.
@@ -44,7 +46,7 @@ class ReplacedPairs:
         self._items.setdefault(key, []).append(_Item(revision, chunk.numbers[at * WIDTH : (at + 1) * WIDTH], pair))
         self._order.append(key)
         self.size_bytes += _size_bytes(key, pair)
-        while self.size_bytes > REPLACED_BYTES:
+        while self.size_bytes > self._memory.scaled(REPLACED_BYTES):
             oldest = self._order.popleft()
             self.size_bytes -= _size_bytes(oldest, self._items[oldest].pop(0).pair)
             if not self._items[oldest]:

@@ -29,6 +29,7 @@ class BackgroundTasksTests(PlayedCase):
             "recent-latency",
             "scrub",
             "time-correction",
+            "memory",
             "auto-compaction",
         ]
         self.assertEqual([tasks.getServiceNamed(name) for name in names], list(tasks))
