@@ -168,14 +168,14 @@ groups:
 
       - alert: KVMemoryFull
         # Fires when a member's memory is full, so the cluster accepts no writes.
-        expr: twistedkv_memory_full > 0
+        expr: max by (job, server_id) (twistedkv_memory_full) > 0
         labels:
           severity: critical
         annotations:
-          summary: The memory of {{ $labels.instance }} is full, so the cluster accepts no writes.
+          summary: The memory of member {{ $labels.server_id }} is full, so {{ $labels.job }} accepts no writes.
           description: >-
-            Reads, lease renewals and deletions still work. Restart the member with a higher memory limit, or delete
-            keys. The member then clears its alarm.
+            Reads, lease renewals and deletions still work. `tkv doctor` names the member. Restart it with a higher
+            memory limit, or delete keys. It then clears its alarm.
 
       - alert: KVDatabaseBloated
         # Fires when the files of the database are larger than its quota, and more than half of them is unused.

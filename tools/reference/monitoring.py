@@ -182,7 +182,7 @@ def _member() -> Iterator[Metric]:
         config=_stand_in(feature_gates=dict.fromkeys(GATES, True)),
         state=_stand_in(applier=_stand_in(membership=_stand_in(members={1: None}, removed=set()))),
         requests=_stand_in(hub=_stand_in(metrics=WatchMetrics())),
-        data_memory=(1, 1),
+        data_memory=lambda: (1, 1),
     )
     yield from MemberMetrics(member, _stand_in(not_promoted={"": 1})).collect()
     yield from PortExposure(load_config({}, {}), _stand_in()).collect()

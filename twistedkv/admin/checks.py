@@ -26,7 +26,7 @@ from twistedkv.admin.links import as_peers_see, check_links, is_running
 from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.admin.quotas import HIGH, QuotaKind
 from twistedkv.admin.slowmembers import check_cpu, check_packet_loss
-from twistedkv.admin.space import advice_for_alarm, check_memory, check_space, has_full_memory
+from twistedkv.admin.space import advice_for_alarm, check_memory, check_space, with_full_memory
 from twistedkv.admin.stuck import check_stuck
 from twistedkv.admin.workloads import check_workload_cas
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
@@ -271,10 +271,16 @@ def _check_v2(facts: ClusterFacts) -> Iterator[Finding]:
 
 def _check_alarms(facts: ClusterFacts) -> Iterator[Finding]:
     names = {member.member_id: member.label for member in facts.members}
-    full_memory = {member.member_id for member in facts.members if has_full_memory(member)}  # See check_memory.
+    full_memory = with_full_memory(facts)
     for alarm in facts.alarms or ():
         name = names.get(alarm.memberID, f"{alarm.memberID:x}")
-        if alarm.alarm == pb.NOSPACE and alarm.memberID not in full_memory:
+        if alarm.alarm == pb.NOSPACE and alarm.memberID in full_memory:
+            advice = (
+                "Raise its memory limit, or delete keys. It then clears the alarm. If it is down, start it, remove it, "
+                "or run `tkv alarm disarm`"
+            )
+            yield Finding(Severity.PROBLEM, f"the memory of {name} is full, so the cluster rejects writes", advice)
+        elif alarm.alarm == pb.NOSPACE:
             text = f"{name} has exceeded its quota, so the cluster rejects writes"
             yield Finding(Severity.PROBLEM, text, advice_for_alarm(alarm.memberID, facts))
         elif alarm.alarm == pb.CORRUPT:

@@ -54,9 +54,10 @@ def memory_use(member: MemberFacts) -> tuple[int, int]:
     return int(used), int(room)
 
 
-def has_full_memory(member: MemberFacts) -> bool:
-    """Whether full memory is the cause of a member's NOSPACE alarm."""
-    return bool(member.metrics.get("twistedkv_memory_full", 0))
+def with_full_memory(facts: ClusterFacts) -> set[int]:
+    """The IDs of the members whose NOSPACE alarm is caused by full memory. All members report them."""
+    samples = (sample for member in facts.members for sample in member.metrics.samples("twistedkv_memory_full"))
+    return {int(sample.labels["server_id"], 16) for sample in samples}
 
 
 def check_memory(facts: ClusterFacts) -> Iterator[Finding]:
@@ -69,13 +70,8 @@ def check_memory(facts: ClusterFacts) -> Iterator[Finding]:
         text = f"the data of {member.label} take {used / room:.0%} of their {mib_text(room)} of memory"
         samples = sorted(member.metrics.samples("twistedkv_memory_used_bytes"), key=lambda sample: -sample.value)
         parts = ", ".join(f"{sample.labels['part']} {mib_text(int(sample.value))}" for sample in samples[:3])
-        advice = f"Raise its memory limit, or delete keys. Its largest parts: {parts}"
-        if has_full_memory(member):
-            yield Finding(
-                Severity.PROBLEM, f"{text}, so the cluster rejects writes", f"{advice}. The alarm clears by itself"
-            )
-        elif used > NEARLY_FULL * room:
-            yield Finding(Severity.WARNING, text, advice)
+        if used > NEARLY_FULL * room:
+            yield Finding(Severity.WARNING, text, f"Raise its memory limit, or delete keys. Its largest parts: {parts}")
     if limited and highest <= NEARLY_FULL:
         yield Finding(Severity.OK, f"at most {highest:.0%} of the memory for data is used{only_on(limited, facts)}")
 

@@ -9,12 +9,13 @@ up to a limit of 2 GiB.
 - 64 each: unread events, and the entries for a member that gets a snapshot.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cache
 from itertools import product
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 BASE_BYTES: Final = 128 << 20  # The memory of a member without keys: code, SQLite's pages, and recent Raft entries.
 REQUEST_BYTES: Final = 64 << 20  # The value cache leaves at least this much to requests.
@@ -178,6 +179,23 @@ def free_memory_bytes(root: Path = Path("/")) -> int | None:
         with suppress(OSError, ValueError):
             found.append(cgroup.limit_bytes - cgroup.used_bytes())
     return min(found, default=None)
+
+
+def unused_heap_bytes() -> int:
+    """The freed memory that glibc keeps for reuse; 0 with another C library."""
+    with suppress(ImportError, OSError, AttributeError):
+        return int(_mallinfo2()().fordblks)
+    return 0
+
+
+@cache  # ctypes never frees the types.
+def _mallinfo2() -> Callable[[], Any]:
+    import ctypes  # noqa: TID251 - a documented function of glibc without arguments
+
+    class Statistics(ctypes.Structure):
+        _fields_ = (("earlier", ctypes.c_size_t * 8), ("fordblks", ctypes.c_size_t), ("keepcost", ctypes.c_size_t))
+
+    return ctypes.CFUNCTYPE(Statistics)(("mallinfo2", ctypes.CDLL(None)))
 
 
 def mib_text(size_bytes: int) -> str:

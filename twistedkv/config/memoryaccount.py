@@ -36,17 +36,19 @@ _GUARANTEED_SHARES: Final = {Part.CONNECTIONS: 1 / 16, Part.WATCHES: 1 / 32}
 
 
 class MemoryAccount:
-    """Adds up what the parts of one member report. It measures nothing, so freed memory counts as free at once.
+    """Adds up what the parts of one member report. Freed memory counts as free at once.
 
     A call asks the parts for their sizes, which takes some microseconds. So small requests should not make one.
 
     Attributes:
         room_bytes: the memory for all parts.
+        unseen_bytes: how much more the cgroup uses than the parts and the base explain, such as for sockets.
     """
 
     def __init__(self, limit: MemoryLimit = UNLIMITED) -> None:
         self.limit = limit
         self.room_bytes = limit.room_bytes
+        self.unseen_bytes = 0
         self._lasting_bytes = self.room_bytes * 5 // 6  # The room for data, connections and watches.
         self._sizes: dict[Part, list[Callable[[], int]]] = {part: [] for part in Part}
 
@@ -62,7 +64,7 @@ class MemoryAccount:
     @property
     def free_bytes(self) -> int:
         """The room that no part uses. It is negative if they exceed it."""
-        return self.room_bytes - self.used_bytes()
+        return self.room_bytes - self.used_bytes() - self.unseen_bytes
 
     def data_room_bytes(self, *, is_alone: bool) -> int:
         """The most that :data:`DATA` may take. A member with others needs it twice to install a snapshot."""
@@ -79,7 +81,10 @@ class MemoryAccount:
         if wanted_bytes <= 0:
             return True
         others_bytes = sum(self._excess_bytes(other) for other in _GUARANTEED_SHARES if other is not part)
-        return wanted_bytes <= (self._lasting_bytes - self.used_bytes(*DATA) - others_bytes) * 3 // 4
+        left_bytes = self._lasting_bytes - self.used_bytes(*DATA) - others_bytes
+        if part is Part.CONNECTIONS and wanted_bytes <= self._lasting_bytes // 2:
+            return wanted_bytes <= left_bytes  # Someone must be able to connect to a full member, to delete keys.
+        return wanted_bytes <= left_bytes * 3 // 4
 
     def allowance(self, full_bytes: int, held_bytes: int) -> int:
         """The :meth:`share` of a buffer that has ``full_bytes`` without a memory limit."""
@@ -98,4 +103,5 @@ class MemoryAccount:
         return min(max((held_bytes + self.free_bytes) // 2, usual_bytes // 8), usual_bytes)
 
     def _excess_bytes(self, part: Part) -> int:
-        return max(self.used_bytes(part) - int(self.room_bytes * _GUARANTEED_SHARES[part]), 0)
+        """What a part takes from the others. The second half of its guaranteed share stays free for it."""
+        return max(self.used_bytes(part) - int(self.room_bytes * _GUARANTEED_SHARES[part] / 2), 0)

@@ -68,8 +68,8 @@ STOP_TIMEOUT_S: Final = 1.0
 BACKLOG: Final = MAX_PENDING_HANDSHAKES  # The kernel lowers this to net.core.somaxconn.
 MAX_CONNECTIONS: Final = 65_536  # The limit for one port. Further connections are closed at once.
 CONNECTION_BYTES: Final = 6 << 10  # The memory of a connection. HTTP/2 doubles it.
-TLS_BYTES: Final = 34 << 10  # TLS adds this much, from the handshake on,
-TLS_BUFFER_BYTES: Final = 96 << 10  # and this much once it has carried a large message.
+TLS_BYTES: Final = 38 << 10  # TLS adds this much, from the handshake on,
+TLS_BUFFER_BYTES: Final = 96 << 10  # and this much if it has large buffers.
 WIDE_WINDOWS: Final = 32  # See HTTPPort.
 
 _log = Logger()
@@ -391,7 +391,7 @@ class AcceptedConnection(Protocol):
         if is_waiting or (self._has_large_requests and grpc.request_bytes + STEP_BYTES < self._counted_above_bytes):
             self._count_requests()
         self._limit_responses(grpc)
-        self._timers.watch_deadline(grpc.check_s)
+        self._timers.watch_deadline(min(grpc.check_s, grpc.reminder_s))
         return output
 
     def _limit_responses(self, grpc: GrpcServerConnection) -> None:
@@ -418,7 +418,7 @@ class AcceptedConnection(Protocol):
         """Check the deadlines of calls and of closing; returns when to check again."""
         assert self._grpc is not None
         self._grpc.expire(now_s)
-        return min(self._grpc.next_deadline_s, self._grpc.check_s)
+        return min(self._grpc.next_deadline_s, self._grpc.check_s, self._grpc.reminder_s)
 
     def send_owed_ack(self) -> None:
         """Answer a ping that no output has followed."""
@@ -602,6 +602,12 @@ class HTTPPort:
         self.responses.start()
         return self._build_either(context) if plaintext and context is not None else self.build(context)
 
+    def _may_grow(self, transport: TLSTransport) -> bool:
+        """Large buffers of TLS make large messages faster, but get only a small part of the memory."""
+        if transport in self._open and len(self._grown) * TLS_BUFFER_BYTES < self._account.room_bytes // 64:
+            self._grown.add(transport)
+        return transport in self._grown
+
     def _connection_bytes(self) -> int:
         tls_bytes = self._tls_count * TLS_BYTES + len(self._grown) * TLS_BUFFER_BYTES
         return (len(self._open) + len(self.timers.connections)) * CONNECTION_BYTES + tls_bytes
@@ -634,7 +640,7 @@ class HTTPPort:
                 poller=self._poller,
                 http1_refusal=self._http1_refusal,
             )
-            transport.grown = self._grown
+            transport.may_grow = self._may_grow
         self._open[transport] = connection
         return transport
 

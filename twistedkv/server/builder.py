@@ -502,7 +502,9 @@ def _build_requests(
         reactor=reactor,
         random=Random(cluster.member_id ^ started_ms),
         new_recent=lambda: RecentChanges(
-            max_bytes=config.memory.scaled(RECENT_BYTES), pending_bytes=config.memory.scaled(PENDING_BYTES)
+            max_bytes=config.memory.scaled(RECENT_BYTES),
+            pending_bytes=config.memory.scaled(PENDING_BYTES),
+            revision_bytes=config.memory.margin_bytes // 2 if config.memory.hard else 0,
         ),
         progress_interval_s=config.watch_progress_interval_s,
     )

@@ -48,6 +48,7 @@ class Member:
         self.metrics = self.host.metrics
         self.leader_changes = self.events.leader_changes
         self.watchdog = self.raft_driver.watchdog
+        self.fitting_bytes = self.host.memory.room_bytes  # The most data that fit by measurement; see MemoryCheck.
 
     # --- life cycle --------------------------------------------------------------------------------
 
@@ -118,16 +119,20 @@ class Member:
         """Whether this member is a learner that refuses most requests, unlike a replica."""
         return self.is_learner and not self.config.replica
 
-    @property
-    def data_memory(self) -> tuple[int, int]:
-        """The memory that keys, v2 nodes, leases and users need, and their room. At that, the member is full."""
+    def data_memory(self, *, is_joined: bool = False) -> tuple[int, int]:
+        """The memory that keys, v2 nodes, leases and users need, and their room. At that, the member is full.
+
+        Args:
+            is_joined: assume that the cluster has several voters.
+        """
         memory, applier = self.host.memory, self.state.applier
         # A start or a snapshot reads all but the keys from the database at once. A snapshot also decodes the v2 nodes.
         copied_bytes = 2 * applier.v2.memory_bytes + applier.auth.memory_bytes + _LEASE_ROW_BYTES * len(applier.lessor)
-        is_alone = self.wal.node.configuration.voters == {self.cluster.member_id}
+        is_alone = len(self.wal.node.configuration.voters) <= 1 and not is_joined
         if not is_alone:
             copied_bytes //= 2  # The room is halved for the second copy of the data, which has no copies of its own.
-        return memory.used_bytes(*DATA) + copied_bytes, memory.data_room_bytes(is_alone=is_alone)
+        room_bytes = min(memory.data_room_bytes(is_alone=is_alone), self.fitting_bytes)
+        return memory.used_bytes(*DATA) + copied_bytes, room_bytes
 
     def until_leader(self, condition: Callable[[int], bool]) -> Deferred[int]:
         """Fires with the leader's id, or 0, as soon as it meets ``condition``. May be cancelled."""

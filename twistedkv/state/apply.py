@@ -319,7 +319,12 @@ class Applier:
         """
         self.store.restore(state.store)
         self.lessor.restore(state.lessor)
+        for_memory = self.alarms.for_memory - state.alarms.for_memory
         self.alarms.restore(state.alarms)
+        for alarm in self.alarms.listed(pb.NOSPACE):
+            if alarm.memberID in for_memory:  # A snapshot from a member of etcd lacks the cause.
+                request = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=alarm.memberID, alarm=pb.NOSPACE)
+                self._change_alarms(request, for_memory=True)
         self.membership.restore(state.membership)
         self.cluster_version = state.cluster_version
         self.downgrade = state.downgrade

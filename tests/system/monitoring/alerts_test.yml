@@ -155,7 +155,7 @@ tests:
       - {series: 'twistedkv_memory_data_room_bytes{job="kv",instance="a"}', values: 100+0x30}
       - {series: 'twistedkv_memory_data_bytes{job="kv",instance="b"}', values: 90+0x30}
       - {series: 'twistedkv_memory_data_room_bytes{job="kv",instance="b"}', values: 0+0x30}
-      - {series: 'twistedkv_memory_full{job="kv",instance="c"}', values: 1+0x30}
+      - {series: 'twistedkv_memory_full{job="kv",instance="b",server_id="c"}', values: 1+0x30}
       - {series: 'etcd_debugging_server_alarms{job="kv",instance="b",alarm_type="NOSPACE"}', values: 1+0x30}
       - {series: 'twistedkv_build_info{job="kv",instance="b"}', values: 1+0x30}
     promql_expr_test:
@@ -163,7 +163,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="KVMemoryNearlyFull",job="kv",instance="a"}', value: 1}
-          - {labels: '{alertname="KVMemoryFull",job="kv",instance="c"}', value: 1}
+          - {labels: '{alertname="KVMemoryFull",job="kv",server_id="c"}', value: 1}
 
   - name: Files larger than the quota, with mostly dead rows, and with mostly keys
     interval: 1m

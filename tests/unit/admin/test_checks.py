@@ -280,7 +280,7 @@ class CheckTests(SynchronousTestCase):
         """Nearly full memory is a warning. Full memory is the only problem, although it shares the database's alarm."""
         nearly = {"twistedkv_memory_data_bytes": 90.0, "twistedkv_memory_data_room_bytes": 100.0}
         self.assertRegex(self.found_one(member(1, probe_of(nearly)), member(2), member(3)), "^warning: .*m1 .*90%")
-        full = member(1, probe_of(nearly | {"twistedkv_memory_full": 1.0}))
+        full = member(1, probe_of({'twistedkv_memory_full{server_id="1"}': 1.0}))
         findings = run_checks(ClusterFacts(_NOW, [full], [AlarmMember(memberID=1, alarm=NOSPACE)]))
         (problem,) = (finding for finding in findings if finding.level is Severity.PROBLEM)
         self.assertIn("memory", problem.text)

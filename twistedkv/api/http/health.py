@@ -78,7 +78,7 @@ class MemberHealth:
 
     def alarms(self) -> Iterable[str]:
         """The names of the alarms of all members. A full disk counts as one, and so does a replica's full memory."""
-        data_bytes, room_bytes = self._member.data_memory
+        data_bytes, room_bytes = self._member.data_memory()
         full = [AlarmType.Name(NOSPACE)] if self._wal_writer.full or data_bytes >= room_bytes else []
         return dict.fromkeys([*full, *(AlarmType.Name(alarm.alarm) for alarm in self._applier.alarms.listed())])
 

@@ -166,7 +166,8 @@ class ConnectError(KVError):
         if isinstance(error, tcp.ConnectError | tcp.DNSLookupError | tcp.ConnectionAborted):
             return cls(endpoint, connection_reason(error))
         if endpoint.secure:
-            reason = "the server closed the connection; it may have revoked the client certificate, which its log says"
+            reason = "the server closed the connection; it may have revoked the client certificate, or have too many "
+            reason += "connections, which its log says"
             reason += "; if it does not use TLS, use http://"
             return cls(endpoint, reason, missing="http")
         reason = "the server closed the connection; if it uses TLS, use https://"

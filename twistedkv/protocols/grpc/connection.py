@@ -36,10 +36,12 @@ UNUSED_CREDIT_CHECKS: Final = 3  # If credit is not used for this many checks, t
 LASTING_CHECKS: Final = 48  # and likewise if no request ends for this many. That is longer than the timeout of a write.
 UNTHROTTLED_S: Final = 60.0  # It can be throttled again when it has kept its limit for this long.
 STALLED_CHECKS: Final = 12  # See CallConnection.unavailable.
+REMINDER_S: Final = 0.02  # See CallConnection.remind.
 THROTTLED_S: Final = 1.0  # The window stays low for at least this long, because a change costs time for each stream.
 LARGE_RESPONSES: Final = 4  # This many responses of any size fit into a limit, because reading one may take long.
 
 _LOCKING_PATHS: Final = tuple(path for method in (LOCK, CAMPAIGN) for path in (method.path, *method.json_paths))
+_MAX_REMINDERS: Final = 100
 _MIN_CALLS: Final = 8  # A connection may always have this many calls.
 _MIN_WRITE_ROOM_BYTES: Final = 1 << 20
 _STREAM_CREDIT_BYTES: Final = 64 << 10  # While throttled, a stream of small messages gets this much at a time.
@@ -85,7 +87,8 @@ class CallConnection(ServerConnection[GrpcRequest]):
         self._complete = Shares(0)  # The requests above SMALL_BYTES that are complete.
         self._unread = Shares(limits.unsent_bytes)  # All complete responses above SMALL_BYTES that are not sent yet.
         self.is_sharing = False
-        self.check_s = inf
+        self.check_s = self.reminder_s = inf
+        self._reminders = 0
         self._idle_checks = 0  # The checks since a request or a write has ended.
         self._unused_credit_checks = 0
         self._is_only_grpc = True
@@ -175,6 +178,19 @@ class CallConnection(ServerConnection[GrpcRequest]):
         if increment > 0:
             stream.unconsumed_bytes -= increment
             self.flow.out.append(frames.window_update(stream.stream_id, increment))
+            if not self._is_only_grpc:
+                self._reminders, self.reminder_s = min(len(self.streams) - 1, _MAX_REMINDERS), self._now_s + REMINDER_S
+            self.signal()
+
+    def remind(self, now_s: float) -> None:
+        """Send a PING while credit is unused, once for each other stream.
+
+        If another request of httpx reads the WINDOW_UPDATE, the upload waits until it reads a frame itself.
+        """
+        self.reminder_s = inf
+        if self._reminders and len(self.requests.sizes) > len(self._complete.sizes):
+            self._reminders, self.reminder_s = self._reminders - 1, now_s + REMINDER_S
+            self.flow.out.append(frames.ping(b"reminder"))
             self.signal()
 
     def _throttle_if_full(self) -> None:

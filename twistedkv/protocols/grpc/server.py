@@ -10,7 +10,7 @@ from math import inf
 from typing import Final
 
 from twistedkv.errors import Code, RPCError, StoppedError, TooManyRequestsError
-from twistedkv.pb.methods import ENDLESS_PATHS
+from twistedkv.pb.methods import ENDLESS_PATHS, LEASE_KEEP_ALIVE
 from twistedkv.protocols.grpc.call import GrpcCall
 from twistedkv.protocols.grpc.connection import CallConnection
 from twistedkv.protocols.grpc.framing import PREFIX_BYTES, WHOLE
@@ -152,6 +152,8 @@ class GrpcServerConnection(CallConnection):
         super().expire(now_s)
         if now_s >= self.check_s:
             self.check_progress(now_s)
+        if now_s >= self.reminder_s:
+            self.remind(now_s)
         if now_s < self._soonest_s:
             return
         calls = [stream for stream in self.streams.values() if isinstance(stream, GrpcCall)]
@@ -258,7 +260,7 @@ class GrpcServerConnection(CallConnection):
             self._stop_throttling()
             plain = self.streams[stream_id] = PlainStream(self, stream_id, head.plain, self._peer)
             plain.remote_closed = ended
-            if not self._refuses(plain):
+            if not self._refuses(plain, self.max_calls):
                 plain.start()
             return
         method = head.method
@@ -278,7 +280,7 @@ class GrpcServerConnection(CallConnection):
             self.observer.started(call)
         if self._draining:  # The client has not seen the GOAWAY yet.
             self._end_if_endless(call)
-        if call.done or self._refuses(call):
+        if call.done or self._refuses(call, self._max_calls_of(method.path)):
             return
         if not (ended or head.whole) and len(self.streams) > self.limits.free_streams:
             call.silent_points = SILENT_POINTS
@@ -286,9 +288,15 @@ class GrpcServerConnection(CallConnection):
         elif ended or len(self.streams) <= _STARTED_STREAMS:
             call.data_received(b"")
 
-    def _refuses(self, stream: ServerStream) -> bool:
+    def _max_calls_of(self, path: str) -> int:
+        """Endless calls leave room for those that end, and all leave room for renewals."""
+        if path not in ENDLESS_PATHS or self.max_calls == self.limits.concurrent_streams:
+            return self.max_calls
+        return self.max_calls * (9 if path == LEASE_KEEP_ALIVE.path else 7) // 8
+
+    def _refuses(self, stream: ServerStream, max_calls: int) -> bool:
         """Refuse a new call if too many are open, or their responses are unread. Returns whether it is refused."""
-        if len(self.streams) > self.max_calls:
+        if len(self.streams) > max_calls:
             stream.refuse(caused_by("open_requests", TooManyRequestsError()))
             return True
         if not self.has_too_much_unread:

@@ -60,6 +60,7 @@ RELOAD_INTERVAL_S: Final = 1.0
 RECORD_BYTES: Final = 16384  # The maximum plaintext of a record. RFC 8446 §5.1.
 # This much is encrypted at a time, so that there is never a full encrypted copy of a large response.
 CHUNK_BYTES: Final = 65536
+PIECE_BYTES: Final = 4096  # See TLSTransport.may_grow.
 
 _log = Logger()
 
@@ -233,7 +234,8 @@ class TLSTransport(DirectTransport):
     """
 
     secure = True
-    grown: set[TLSTransport] | None = None  # It adds itself to this set when large data has enlarged its buffers.
+    # OpenSSL's buffers never shrink. So they get data in small pieces, unless this allows a connection to enlarge them.
+    may_grow: Callable[[TLSTransport], bool] = staticmethod(bool)
     _has_answered = False  # Whether a server has answered the client's first message.
 
     def __init__(
@@ -256,6 +258,7 @@ class TLSTransport(DirectTransport):
         self._limiter = limiter
         self._ready = ready
         self._handshake_timeout_s = handshake_timeout_s
+        self._read_piece_bytes = self._write_piece_bytes = PIECE_BYTES
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls: ssl.SSLObject | None = None
@@ -376,7 +379,7 @@ class TLSTransport(DirectTransport):
     def _decoded(self, data: bytes) -> bytes:
         if self._state > OPEN:
             return b""
-        if len(data) > RECORD_BYTES and self._handshake_timer is None:
+        if len(data) > self._read_piece_bytes and self._handshake_timer is None:
             return self._decrypted_in_pieces(data)
         self._incoming.write(data)
         if self._handshake_timer is None:
@@ -387,21 +390,25 @@ class TLSTransport(DirectTransport):
         return b""
 
     def _decrypted_in_pieces(self, data: bytes) -> bytes:
-        """OpenSSL's buffer never shrinks, so it only gets a record's size at a time."""
-        self._note_large()
-        decrypted = b""
-        for start in range(0, len(data), RECORD_BYTES):
-            if self._state <= OPEN:
-                self._incoming.write(data[start : start + RECORD_BYTES])
-                decrypted = self._decrypted(decrypted)
-        return decrypted
+        self._grow()
+        view, size = memoryview(data), self._read_piece_bytes
+        pieces: list[bytes] = []
+        for start in range(0, len(data), size):
+            self._incoming.write(view[start : start + size])
+            pieces.append(self._decrypted(pieces))
+            if self._state > OPEN:
+                break
+        return b"".join(pieces)
 
-    def _note_large(self) -> None:
-        if self.grown is not None:
-            self.grown.add(self)
+    def _grow(self) -> None:
+        if self._write_piece_bytes < CHUNK_BYTES and self.may_grow(self):
+            self._read_piece_bytes, self._write_piece_bytes = RECORD_BYTES, CHUNK_BYTES
 
-    def _decrypted(self, earlier: bytes = b"") -> bytes:
-        """Decrypt all complete records, and return them as one piece after ``earlier``."""
+    def _decrypted(self, earlier: list[bytes] | None = None) -> bytes:
+        """Decrypt all complete records, and return them as one piece.
+
+        At the end of the data, this delivers them itself, after taking over the ``earlier`` pieces.
+        """
         data = b""
         end: ssl.SSLError | None = None
         try:
@@ -410,12 +417,13 @@ class TLSTransport(DirectTransport):
                 data, end = self._read_on(data)
         except ssl.SSLError as error:
             end = error
-        if earlier:
-            data = earlier + data
         if self._outgoing.pending:
             self._flush()  # Send the response to a key update, or an alert.
         if end is None or isinstance(end, ssl.SSLWantReadError):
             return data
+        if earlier:
+            data = b"".join((*earlier, data))
+            earlier.clear()
         if data:
             self.deliver(data)
         self._ended(end)
@@ -450,7 +458,7 @@ class TLSTransport(DirectTransport):
         if not data or self._state not in WRITABLE:
             return
         try:
-            if len(data) <= CHUNK_BYTES:
+            if len(data) <= self._write_piece_bytes:
                 self._encrypt(data)
                 encrypted = self._outgoing.read()
                 if self._queued or self._write_some is None:
@@ -458,11 +466,14 @@ class TLSTransport(DirectTransport):
                 elif (sent := self._write_some(encrypted)) != len(encrypted):
                     self._queue(encrypted, sent)
                 return
-            self._note_large()
-            view = memoryview(data)
+            self._grow()
+            view, size = memoryview(data), self._write_piece_bytes
             for start in range(0, len(data), CHUNK_BYTES):
-                self._encrypt(view[start : start + CHUNK_BYTES])
-                self._send(self._outgoing.read())
+                pieces = []
+                for at in range(start, min(start + CHUNK_BYTES, len(data)), size):
+                    self._encrypt(view[at : at + size])
+                    pieces.append(self._outgoing.read())
+                self._send(b"".join(pieces))
         except ssl.SSLError:
             _log.failure("cannot encrypt for {peer}", peer=self._peer_text)
             self.abortConnection()

@@ -63,7 +63,7 @@ V2_MAX_BYTES: Final = 12 << 20
 # The limit on unapplied entries (etcd server/etcdserver/v3_server.go, maxGapBetweenApplyAndCommitIndex).
 _MAX_UNAPPLIED = 5_000
 _FEW_WRITES_BYTES: Final = 32 << 10  # However small these writes are, they do not fill the log.
-_LARGE_BYTES: Final = 16 << 10
+_LARGE_BYTES: Final = 512  # A decoded transaction can take 16 times its size.
 _HEADER_TAG: Final = varint(100 << 3 | 2)  # InternalRaftRequest.header
 # These are indexed by the length of the ID.
 _HEADER_STARTS: Final = tuple(_HEADER_TAG + bytes((size + 1, 0x08)) for size in range(11))
@@ -386,7 +386,7 @@ class Proposer:
     ) -> None:
         """Propose a request, in its client's turn; see :meth:`ProposalQueue.add`."""
         if len(body) > _LARGE_BYTES and self.write_queues.memory.limit.is_limited:
-            decoded = None  # Under a memory limit, decoding it again is better than keeping more copies of its values.
+            decoded = None  # Under a memory limit, decoding it again is better than keeping its decoded form.
         # The first parts of both conditions save several calls for most requests.
         queues, is_behind = self.write_queues, self.raft_log.committed - self.applier.applied_index > _MAX_UNAPPLIED
         is_busy = is_behind or queues.held_bytes or queues.waiters.size_bytes > _FEW_WRITES_BYTES

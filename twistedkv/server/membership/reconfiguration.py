@@ -19,8 +19,10 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from twistedkv.config.memory import mib_text
 from twistedkv.config.urls import parse_url
 from twistedkv.errors import (
+    Code,
     InvalidMemberURLsError,
     KVError,
     LearnerNotReadyError,
@@ -30,6 +32,7 @@ from twistedkv.errors import (
     NotLearnerError,
     ReplicaPromotionError,
     RequestTimeoutError,
+    RPCError,
     TooManyLearnersError,
     UnhealthyError,
 )
@@ -91,6 +94,7 @@ class Reconfiguration:
         self._node, self._until_leader = member.wal.node, member.until_leader
         self._until_readable = requests.reads.until_readable
         self._is_strict = member.config.strict_reconfig_check
+        self._data_memory = member.data_memory
         self._clock = member.reactor
         self._wall_s = wall_s
 
@@ -104,6 +108,8 @@ class Reconfiguration:
         """
         parsed = sorted(parse_peer_urls(urls))
         self._check_add(parsed, is_learner)
+        if not is_learner:
+            self._check_memory()
         member = MemberInfo(make_member_id(parsed, str(int(self._wall_s()))), tuple(parsed), is_learner=is_learner)
         kind = ConfChangeAddLearnerNode if is_learner else ConfChangeAddNode
         if is_learner:
@@ -159,6 +165,7 @@ class Reconfiguration:
         """
         try:
             await self._check_promote(member_id)
+            self._check_memory()
             members = await self._change(ConfChangeAddNode, member_id, promotion(member_id))
         except NotLeaderError:
             raise
@@ -204,6 +211,16 @@ class Reconfiguration:
             reason = _explained(error)
             _log.warn("refusing to add a member with the URLs {urls}: {reason}", urls=urls, reason=reason)
             raise
+
+    def _check_memory(self) -> None:
+        """Refuse a second voter if this member would then be full, which would stop all writes."""
+        data_bytes, room_bytes = self._data_memory(is_joined=True)
+        if data_bytes >= room_bytes and len(self._membership.voters()) == 1:
+            raise RPCError(
+                Code.FAILED_PRECONDITION,
+                f"twistedkv: the data need {mib_text(data_bytes)}, and with a second voter, this member's memory limit "
+                f"would leave them {mib_text(room_bytes)}; first raise the limit, or delete keys",
+            )
 
     def _check_remove(self, member_id: int) -> None:
         known = self._membership.members.get(member_id)

@@ -124,16 +124,20 @@ class MemberMetrics(Collector):
         for part in Part:
             used.add_sample(used.name, {"part": part.value}, memory.used_bytes(part))
         yield used
-        data_bytes, data_room_bytes = member.data_memory
+        data_bytes, data_room_bytes = member.data_memory()
         is_limited = memory.limit.hard.is_limited
-        is_full = member.cluster.member_id in member.state.applier.alarms.for_memory
         for name, text, value in (
             ("room_bytes", "Memory for all parts; 0 without a memory limit.", memory.room_bytes * is_limited),
             ("data_bytes", "Memory that keys, v2 nodes, leases and users need, also for a snapshot.", data_bytes),
             ("data_room_bytes", "Memory for those; 0 without a memory limit.", data_room_bytes * is_limited),
-            ("full", "1 while this member's full memory stops the growth of the cluster's data.", is_full),
         ):
             yield single(f"twistedkv_memory_{name}", "gauge", text, value)
+        full = Metric(
+            "twistedkv_memory_full", "1 for each member whose full memory stops the cluster's writes.", "gauge"
+        )
+        for member_id in sorted(member.state.applier.alarms.for_memory):
+            full.add_sample(full.name, {"server_id": f"{member_id:x}"}, 1)
+        yield full
 
     def _threshold_metrics(self) -> Iterator[Metric]:
         metrics, percent = self._member.host.metrics, self._member.config.auto_compaction_threshold

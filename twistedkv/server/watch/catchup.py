@@ -1,5 +1,6 @@
 """Brings watches that are behind up to date. They share each batch of past changes, however many they are."""
 
+from collections import Counter
 from collections.abc import Iterable
 from math import inf
 from typing import Protocol
@@ -11,7 +12,7 @@ from twistedkv.scheduling.fairness import Client
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.scheduling.slices import Steps
 from twistedkv.server.watch.delivery import EventDelivery
-from twistedkv.server.watch.history import HistoryBatch, HistoryReader
+from twistedkv.server.watch.history import HistoryBatch, HistoryReader, RevisionTooLargeError
 from twistedkv.state.watch.events import SHARED_BYTES, EventList
 from twistedkv.state.watch.groups import Watch, WatchGroup, WatchGroups
 from twistedkv.state.watch.recent import RecentChanges, release
@@ -185,6 +186,9 @@ class CatchUpGroup:
             self._revisions += batch.last - first + 1
             found = yield from self._watches.match(batch.change_sets, self._budget)
             last = 0 if self._was_dropped(first) else (yield from self._deliver(first, batch, found))
+        except RevisionTooLargeError as error:
+            yield from self._skip_revision(error.revision, error.keys)
+            last = 0
         except BackendError as error:
             if self._last_error.is_new(error):
                 _log.error("cannot read old events for watchers, will retry: {error}", error=error)
@@ -194,6 +198,19 @@ class CatchUpGroup:
         while found:
             yield from found.popitem()[1].release(self._budget)
         return last
+
+    def _skip_revision(self, revision: int, keys: list[bytes]) -> Steps[None]:
+        """Tell the watches that want the most of these keys that the revision is compacted, so that they read again."""
+        counts = Counter(group for key in keys for group in self._watches.by_range.matching(key))
+        most = max(counts.values(), default=0)
+        watches = [watch for group, count in counts.items() if 2 * count >= most for watch in group.watches]
+        text = "the events of revision {revision} do not fit in memory; watches that were told it is compacted: {count}"
+        _log.warn(text, revision=revision, count=len(watches))
+        for watch in watches:
+            if not watch.closed:
+                watch.compacted(max(watch.position, revision + 1))
+            if self._budget.spend(10):
+                yield
 
     def _read(self, first: int) -> Steps[HistoryBatch]:
         if self._from_memory:

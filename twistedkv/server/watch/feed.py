@@ -232,10 +232,10 @@ class WatchFeed:
 
     def dispatch(self) -> None:
         """Deliver new revisions to synced watches, and do what else is due."""
-        if self._working or self.held_by is not None:
-            if self.recent.overflows():
-                self._skip_pending()
-        elif self.pending or self._tasks or self._progress_due or self._missed:
+        is_busy = self._working or self.held_by is not None
+        if (is_busy or self.recent.revision_bytes) and self.recent.overflows():
+            self._skip_pending()
+        if not is_busy and (self.pending or self._tasks or self._progress_due or self._missed):
             self._working = True
             if self._is_urgent or not self.delivery.slicer.contention.is_shared:
                 self.delivery.start_now(self._work(), self.client)

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple, Protocol
 
 from twisted.internet.defer import Deferred
 
+from twistedkv.config.memoryaccount import MemoryAccount
 from twistedkv.pb.encode import varint
 from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.state.watch.budget import SliceBudget
@@ -46,10 +47,19 @@ class HistoryBatch(NamedTuple):
     compacted: int = -1  # The database's compact revision. Changes before it may be missing.
 
 
+class RevisionTooLargeError(Exception):
+    """The changes that the watches want of one revision do not fit in memory."""
+
+    def __init__(self, revision: int, keys: list[bytes]) -> None:
+        self.revision = revision
+        self.keys = keys  # A sample of the changed keys.
+
+
 class HistoryReader:
     """The past changes in one member's database. The methods raise BackendError if it cannot be read."""
 
-    def __init__(self, database: HistoryDatabase, budget: SliceBudget) -> None:
+    def __init__(self, database: HistoryDatabase, budget: SliceBudget, memory: MemoryAccount) -> None:
+        self._memory = memory
         self._database = database
         self._budget = budget
         self._written = 0  # The database is known to have all revisions up to this one.
@@ -58,6 +68,9 @@ class HistoryReader:
         """Read a batch of whole revisions from ``first`` on, at most up to ``last``, which must be applied.
 
         Previous pairs are only looked up: they are :class:`EvictedValue`, like those of recent changes.
+
+        Raises:
+            RevisionTooLargeError: the first revision does not fit in memory, together with a response.
         """
         change_sets: list[ChangeSet] = []
         changes: list[KeyChange] = []
@@ -91,7 +104,16 @@ class HistoryReader:
             start = (page.rows[-1].revision if page.more else end) + 1
             if size >= BATCH_BYTES:
                 last = min(last, main_of(start - 1))
+                if changes and last >= current and not self._has_room(changes):
+                    if len(change_sets) == 1:
+                        raise RevisionTooLargeError(current, [each.key for each in changes[:: len(changes) // 256 + 1]])
+                    last = change_sets.pop().revision - 1
         return HistoryBatch(change_sets, last, (yield self._database.run(compacted_in)))
+
+    def _has_room(self, changes: list[KeyChange]) -> bool:
+        """Whether the changes of a revision are few, or the free memory could hold as much again."""
+        limit, size_bytes = self._memory.limit, len(changes) * (CHANGE_BYTES + len(changes[-1].key))
+        return size_bytes <= limit.margin_bytes // 2 or limit.has_room(size_bytes)
 
     def fetch_previous(self, lacking: Iterable[EventList]) -> Steps[int]:
         """Replace the evicted previous pairs of events, with one query for each slice of them.

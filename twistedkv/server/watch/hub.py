@@ -69,7 +69,7 @@ class WatchHub:
         self.watch_bytes = 0  # The approximate memory of these watches, and of long polls.
         self.streams = 0
         self.subscriptions = FeedSubscriptions(self.store)
-        self._history = HistoryReader(self.database, self.delivery.budget)
+        self._history = HistoryReader(self.database, self.delivery.budget, self.delivery.memory)
         self.shared = self._new_feed(SHARED_CLIENT)
         self._overflow = self._new_feed(_OVERFLOW_CLIENT)
         self._accounts: dict[Client, _Account] = {}  # The accounts of the clients that have watches.

@@ -28,11 +28,17 @@ class RecentChanges:
         pending: the revisions that wait for :meth:`take`; the store appends to it.
         first: the oldest revision that was taken and is still held; the next one to be taken if there is none.
         bytes: the size of these revisions.
+        revision_bytes: the limit for one pending revision; 0 if there is none.
     """
 
     def __init__(
-        self, max_revisions: int = RECENT_REVISIONS, max_bytes: int = RECENT_BYTES, pending_bytes: int = PENDING_BYTES
+        self,
+        max_revisions: int = RECENT_REVISIONS,
+        max_bytes: int = RECENT_BYTES,
+        pending_bytes: int = PENDING_BYTES,
+        revision_bytes: int = 0,
     ) -> None:
+        self.revision_bytes = revision_bytes
         self.pending: list[ChangeSet] = []
         self.first = 0
         self.bytes = 0
@@ -62,13 +68,13 @@ class RecentChanges:
         return is_pending or self.first <= revision < self.first + len(self._taken)
 
     def overflows(self) -> bool:
-        """Whether the pending revisions exceed their limit. The largest revision is not counted."""
+        """Whether the pending revisions exceed their limit. The largest revision has a limit of its own."""
         for change_set in self.pending[len(self._pending_sizes) :]:
             size = _size(change_set.changes)
             self._pending_sizes.append(size)
             self._pending_bytes += size
             self._largest = max(self._largest, size)
-        return self._pending_bytes - self._largest > self._max_pending_bytes
+        return self._pending_bytes - self._largest > self._max_pending_bytes or 0 < self.revision_bytes < self._largest
 
     def take(self, last: int) -> list[ChangeSet]:
         """Take a batch of the pending revisions up to ``last``, and hold them until :meth:`trim` drops them."""

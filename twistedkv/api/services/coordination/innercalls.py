@@ -14,16 +14,29 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.errors import Code, CompactedError, KVError, QuotaExceededError, RateLimitedError, RPCError
+from twistedkv.errors import (
+    Code,
+    CompactedError,
+    KVError,
+    QuotaExceededError,
+    RateLimitedError,
+    RPCError,
+    TooManyRequestsError,
+)
 from twistedkv.pb.keys import prefix_end
-from twistedkv.pb.methods import LEASE_GRANT, RANGE, Method
+from twistedkv.pb.methods import CAMPAIGN, LEASE_GRANT, LOCK, OBSERVE, RANGE, Method
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, RangeRequest
+from twistedkv.protocols.limitlog import caused_by
 from twistedkv.protocols.rpc import Call, CallCost, Handler, ServerMethod
 from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.server.watch.hub import InternalWatch, WatchHub
 from twistedkv.storage.mvcc.store import KeyChange
 
 SESSION_TTL_S = 60  # Source: etcd concurrency/session.go, defaultSessionTTL.
+
+_WAITING_PATHS = frozenset(method.path for method in (LOCK, CAMPAIGN, OBSERVE))  # These calls count as watches.
+_WAITER_BYTES = 12_000
+_COPIES = 12  # A waiting call holds this many copies of its request, in its inner requests and their responses.
 
 type Steps = Callable[[InnerCalls, Any], Coroutine[Any, Any, bytes]]
 """Carries out a client's request, and returns the encoded response."""
@@ -167,6 +180,10 @@ def methods_with_inner_calls(services: KeyServices, steps: Mapping[Method[Any, A
     def handler(take: Steps) -> Handler:
         async def work(call: Call) -> bytes:
             request = call.method.request.FromString(call.message)
+            size_bytes = _WAITER_BYTES + _COPIES * len(call.message) if call.method.path in _WAITING_PATHS else 0
+            if size_bytes and not services.hub.has_room(size_bytes):
+                raise caused_by("watches", TooManyRequestsError())
+            services.hub.watch_bytes += size_bytes
             try:
                 return await take(InnerCalls(services, call), request)
             except QuotaExceededError, RateLimitedError:
@@ -175,6 +192,8 @@ def methods_with_inner_calls(services: KeyServices, steps: Mapping[Method[Any, A
                 if error.code is Code.PERMISSION_DENIED and services.on_denied is not None:
                     services.on_denied(call, b"", b"")
                 raise RPCError(Code.UNKNOWN, str(error)) from error
+            finally:
+                services.hub.watch_bytes -= size_bytes
 
         return replying(work)
 
