@@ -70,6 +70,7 @@ MAX_CONNECTIONS: Final = 65_536  # The limit for one port. Further connections a
 CONNECTION_BYTES: Final = 6 << 10  # The memory of a connection. HTTP/2 doubles it.
 TLS_BYTES: Final = 38 << 10  # TLS adds this much, from the handshake on,
 TLS_BUFFER_BYTES: Final = 96 << 10  # and this much if it has large buffers.
+SOCKET_BYTES: Final = 192 << 10  # The socket of an HTTP/1.1 upload that waits. A cgroup counts it.
 WIDE_WINDOWS: Final = 32  # See HTTPPort.
 
 _log = Logger()
@@ -239,7 +240,9 @@ class AcceptedConnection(Protocol):
             assert self._http1 is not None
             size_bytes = self._http1.buffered_bytes
             sizes = RequestSizes(complete=size_bytes) if self._http1.is_responding else RequestSizes(held=size_bytes)
-        self._counted_above_bytes = sizes.used + STEP_BYTES
+            if self._port.counts_sockets and self.wants_turn and self.has_input:
+                sizes = sizes._replace(socket=SOCKET_BYTES)
+        self._counted_above_bytes = sizes.used - sizes.socket + STEP_BYTES
         self._has_large_requests = sizes.data > LARGE_BYTES
         return sizes
 
@@ -513,6 +516,7 @@ class HTTPPort:
         memory = account.limit
         self.first_read_bytes = memory.scaled(READ_BYTES)
         self.wide_windows = WIDE_WINDOWS if memory.hard.size_bytes >= FULL_BUFFERS_BYTES else 0
+        self.counts_sockets = memory.hard.cgroup is not None
         self._admits_all = admits_all
         self.request_turns = RequestTurns(reactor, account)
         self._state = PortState.LISTENING

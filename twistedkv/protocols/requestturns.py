@@ -40,11 +40,12 @@ class RequestSizes(NamedTuple):
     held: int = 0  # The incomplete requests, as far as they were received.
     complete: int = 0  # The requests that wait for their response.
     promised: int = 0  # The full size of the incomplete requests that have got credit.
+    socket: int = 0  # What may wait in the socket, if that counts towards the memory limit.
 
     @property
     def used(self) -> int:
         """What is in memory now."""
-        return self.calls + self.held + self.complete
+        return self.calls + self.held + self.complete + self.socket
 
     @property
     def data(self) -> int:

@@ -35,7 +35,13 @@ class AccountTests(SynchronousTestCase):
         """This is the example in DESIGN.md."""
         self.begin(480)
         self.used[Part.KEYS] = 200 * MIB
-        self.assertEqual([self.fill(part) for part in (Part.WATCHES, Part.KEYS, Part.CONNECTIONS)], [165, 250, 30])
+        self.assertEqual([self.fill(part) for part in (Part.WATCHES, Part.KEYS, Part.CONNECTIONS)], [165, 242, 30])
+
+    def test_a_full_member_accepts_further_connections(self):
+        self.begin(480)
+        self.used[Part.CONNECTIONS] = 150 * MIB
+        self.fill(Part.KEYS)
+        self.assertEqual(self.fill(Part.CONNECTIONS), 165)
 
     def test_any_mixture_leaves_room_for_requests(self):
         random = Random(1)
@@ -44,7 +50,8 @@ class AccountTests(SynchronousTestCase):
             parts = [Part.KEYS, Part.WATCHES, Part.CONNECTIONS]
             for part in random.choices(parts, [random.random() ** 3 for _ in parts], k=300):
                 self.grow(part)
-            self.assertGreaterEqual(min(self.fill(part) for part in parts), 3)
+            _, watches, connections = (self.fill(part) for part in parts)
+            self.assertTrue(watches >= 3 and connections >= 6)
             self.assertGreaterEqual(self.account.free_bytes, 7 * MIB)
 
     def test_a_cluster_can_hold_its_data_twice(self):

@@ -398,6 +398,23 @@ class TurnTests(PortCase):
         self.assertEqual((self.answered(), self.closed()), (10 * [True], 10 * [False]))
         self.assertEqual(self.port.request_turns.size_bytes, 0)
 
+    def test_a_cgroup_counts_the_sockets_of_uploads(self) -> None:
+        """Nothing else stops a sender of HTTP/1.1, so those beyond the limit are read to their end, and refused."""
+        self.patch(port_module, "SOCKET_BYTES", self.request_limit_bytes // 5)
+        self.port.counts_sockets = True
+        for _ in range(12):
+            self.upload(b"/later")
+        self.assertEqual(self.closed(), 12 * [False])
+        self.assertEqual(self.port.limits.counts, {"open_requests": 7})
+
+    def test_unused_credit_is_followed_by_a_frame_for_each_other_request(self) -> None:
+        self.port.wide_windows = 0
+        wire = self.connect(H2_OPENING)
+        others = h2_head("/never", 3) + h2_head("/never", 5)
+        self.send(wire, h2_head("/0", flags=0, length=LIMIT_BYTES) + others + h2_data(60_000))
+        self.run_for(1)
+        self.assertEqual(self.clients[0].received.count(frames.ping(b"reminder")), 2)
+
     def begin_h2_uploads(self, count: int) -> Callable[[], list[bool]]:
         """Each has used its window. Returns a function that tells which have got credit."""
         self.port.wide_windows = 0

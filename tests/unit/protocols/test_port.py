@@ -165,6 +165,21 @@ class TLSPortTests(PortCase):
         wire.pump()
         self.assertEqual(account.used_bytes(), 0)
 
+    def test_few_connections_get_large_buffers(self) -> None:
+        """The others carry large messages in small pieces."""
+        account = MemoryAccount()
+        account.room_bytes = 128 * TLS_BUFFER_BYTES
+        self.port = HTTPPort(self.reactor, self.make_grpc, self.make_http1, self.write_batch, account=account)
+        message = bytes(range(256)) * 500
+        for number in range(4):
+            self.client = Recorder()
+            wire = self.tls_connect("http/1.1")
+            self.tls_say(wire, message)
+            self.http1[number].transport.write(message)
+            wire.pump()
+            self.assertEqual((self.http1[number].received, self.client.received), (message, message))
+        self.assertEqual(account.used_bytes(), 4 * (CONNECTION_BYTES + TLS_BYTES) + 2 * TLS_BUFFER_BYTES)
+
     def test_alpn_is_binding(self) -> None:
         """A client must use the protocol that ALPN selected. h2 is preferred, as in etcd."""
         wire = self.tls_connect("http/1.1", "h2")

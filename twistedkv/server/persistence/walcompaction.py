@@ -163,7 +163,7 @@ class WALCompactor:
         if first < min(last, held):
             for entry in reversed(raft_log.slice(first + 1, last)):
                 kept += len(entry.data)
-                if kept > CATCH_UP_BYTES:
+                if kept > min(CATCH_UP_BYTES, 2 * self._trim_bytes):
                     first = entry.index
                     break
         self._drop_up_to = min(first, held)

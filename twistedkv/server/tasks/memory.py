@@ -80,14 +80,13 @@ class MemoryCheck(PeriodicTask):
         free_bytes, (data_bytes, _) = limit.free_bytes(), member.data_memory()
         growth_bytes = data_bytes - self._measured.data_bytes
         self._measured = _Measurement(self._clock.seconds(), used_bytes, data_bytes)
-        least_bytes = limit.margin_bytes // 2
+        least_bytes, ample_bytes = limit.margin_bytes * 3 // 2, limit.margin_bytes * 2
         if limit.cgroup is not None:
             memory.unseen_bytes = max(memory.room_bytes - used_bytes - (free_bytes - RESERVE_BYTES), 0)
-            least_bytes += RESERVE_BYTES // 4
-        elif free_bytes <= 2 * least_bytes:
+        elif free_bytes <= ample_bytes:
             free_bytes += unused_heap_bytes() // 2  # A ulimit counts that, too. Some of it is in small pieces.
         self._safe_data_bytes = min(self._safe_data_bytes, data_bytes)
-        if free_bytes > 2 * least_bytes:
+        if free_bytes > ample_bytes:
             member.fitting_bytes, self._safe_data_bytes = memory.room_bytes, data_bytes
         elif free_bytes < least_bytes and data_bytes > self._safe_data_bytes + _STEP_BYTES:
             member.fitting_bytes = min(member.fitting_bytes, data_bytes)

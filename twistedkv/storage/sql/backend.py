@@ -82,6 +82,7 @@ from twistedkv.storage.sql.writer import BatchWriter
 from twistedkv.storage.wal.base import WALStorage
 
 INDEX_EVERY_ROWS = 50_000  # The table key_revisions lags by at most this many rows. Catching up takes about 150 ms.
+_KEY_BYTES_PER_ROW = 256
 SCRUB_ROWS = 1_000  # One step of the background scan reads this many rows, which takes about 10 ms.
 QUICK_CHECK_ROWS = 20_000  # The quick check covers this many rows, which takes about 40 ms.
 # The sqlite3 module raises UnicodeDecodeError for a message that quotes a corrupt schema.
@@ -177,13 +178,15 @@ class SQLBackend:
         with self._connected() as connection:
             if self._commits is not None and self._commits.has(batch):
                 return
-            due = self._unindexed_rows + len(rows) >= INDEX_EVERY_ROWS
+            # A long key counts as several rows, because SQLite sorts them in a temporary file, which may be in memory.
+            weight = len(rows) + sum(map(len, map(attrgetter("key"), rows))) // _KEY_BYTES_PER_ROW
+            due = self._unindexed_rows + weight >= INDEX_EVERY_ROWS
             with self._transaction(connection, batch):
                 self._writer.write(connection, batch)
                 if due:
                     connection.execute(self._index_rows, {"after": self._indexed, "last": _LAST})
         self._newest = rows[-1].revision if rows else self._newest
-        self._unindexed_rows += len(rows)
+        self._unindexed_rows += weight
         self._usage.written(batch)
         if due:
             self._mark_indexed()

@@ -4,9 +4,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.services import ServingMember
 from tests.support.protocols.calls import RecordedCall
-from twistedkv.errors import Code, KVError
+from twistedkv.errors import Code, KVError, TooManyRequestsError
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest
 from twistedkv.pb.v3lock_pb2 import LockRequest, LockResponse, UnlockRequest, UnlockResponse
+from twistedkv.server.watch import hub
 
 
 class LockTests(SynchronousTestCase):
@@ -41,6 +42,14 @@ class LockTests(SynchronousTestCase):
     @property
     def keys(self) -> list[bytes]:
         return sorted(self.member.store.index)
+
+    def test_waiting_calls_count_as_watches(self) -> None:
+        holder, waiter = self.lock(0x14), self.lock(0x15)
+        self.patch(hub, "MAX_WATCH_BYTES", self.member.hub.watch_bytes)
+        self.assertIsInstance(self.lock(0x16).error, TooManyRequestsError)
+        self.assertEqual(self.keys, [b"m/14", b"m/15"])
+        self.unlock(self.held(holder)[0])
+        self.assertEqual((self.held(waiter)[0], self.member.hub.watch_bytes), (b"m/15", 0))
 
     def test_a_free_lock_is_got_at_once(self) -> None:
         """The key has the name and the lease in hex; locking again with the same lease has no effect."""

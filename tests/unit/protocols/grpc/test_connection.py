@@ -185,6 +185,15 @@ class RequestTests(BurstCase):
         self.assertEqual(self.statuses(streams[:10]), {(0, "")})
         self.assertEqual(self.statuses(streams[10:]), {(TooManyRequestsError.code, TooManyRequestsError.text)})
 
+    def test_watch_streams_leave_room_for_other_calls(self) -> None:
+        self.client.server.limit_calls(16 * CALL_BYTES)
+        watches = [self.client.open(WATCH) for _ in range(16)]
+        other = self.client.send(LATER, b"")
+        self.client.pump()
+        self.answer_all()
+        self.assertEqual(self.statuses(watches[14:]), {(TooManyRequestsError.code, TooManyRequestsError.text)})
+        self.assertEqual(self.statuses([other]), {(0, "")})
+
 
 class ResponseTests(BurstCase):
     def read(self, count: int, size_bytes: int) -> list[int]:

@@ -1,15 +1,20 @@
 """A member with full memory stops the growth of the cluster's data, on a simulated clock."""
 
+from twisted.internet.defer import Deferred
+
+from tests.support.cgroup import FakeCgroup
 from tests.support.members.wires import WiredCase, founder
 from tests.support.selection import slow
 from tests.support.v2.keyscase import KeysCase
 from twistedkv.api.http.health import MemberHealth
 from twistedkv.config.memory import BASE_BYTES, MemoryLimit
 from twistedkv.config.memoryaccount import Part
-from twistedkv.errors import MemoryFullError, MustStopError, NoSpaceError, error_of
+from twistedkv.errors import Code, MemoryFullError, MustStopError, NoSpaceError, RPCError, error_of
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeRemoveNode
+from twistedkv.server.membership.reconfiguration import Reconfiguration
+from twistedkv.server.snapshot.load import load_state
 from twistedkv.server.tasks.memory import MemoryCheck
 from twistedkv.server.tasks.thresholdcompaction import ThresholdCompaction
 from twistedkv.state.apply import META_INSTALLED
@@ -125,10 +130,43 @@ class AlarmTests(WiredCase):
 
     def test_a_member_stops_if_the_data_outgrow_its_memory(self):
         """This happens to one that cannot raise the alarm in time, such as a replica."""
-        self.begin(SMALL)
+        cgroup = FakeCgroup(SMALL.size_bytes)
+        self.begin(cgroup.limit)
         self.first.put(bytes(30 * KEY_BYTES))
         self.run_for(0.1)
         self.assertIsInstance(self.first.failures.pop(), MustStopError)
+
+    def test_real_memory_that_runs_out_fills_the_member_early(self):
+        cgroup = FakeCgroup(512 << 20)
+        self.begin(cgroup.limit)
+        cgroup.free_bytes = 10 << 20
+        self.run_for(2)
+        self.assertLess(self.first.member.host.memory.free_bytes, 0)
+        self.assertFalse(self.first.member.state.applier.alarms)
+        self.assertIn(self.fill(), range(26, 40))
+        cgroup.free_bytes = 100 << 20
+        self.run_for(2)
+        self.assertIsNone(self.put().error)
+
+    def test_a_second_voter_must_not_fill_the_member(self):
+        self.begin(SMALL)
+        for _ in range(15):
+            self.put()
+        adding = Deferred.fromCoroutine(
+            Reconfiguration(self.first.member, float).add(["http://b:2380"], is_learner=False)
+        )
+        self.assertEqual(self.failureResultOf(adding, RPCError).value.code, Code.FAILED_PRECONDITION)
+
+    def test_the_cause_outlasts_a_snapshot_without_it(self):
+        """etcd does not store the cause."""
+        self.begin(SMALL)
+        self.fill()
+        self.run_for(2)
+        applier = self.first.member.state.applier
+        state = load_state(self.first.backend, self.first.member.config)
+        state.alarms.for_memory.clear()
+        applier.restore(state)
+        self.assertEqual(applier.alarms.for_memory, {1})
 
     def test_the_cache_gives_way(self):
         self.begin(MemoryLimit(BASE_BYTES + (96 << 20)), value_cache_bytes="")

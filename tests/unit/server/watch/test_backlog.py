@@ -2,13 +2,14 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.cgroup import FakeCgroup
 from tests.support.members.services import ServingMember
 from tests.support.protocols.calls import NarrowCall, RecordedCall
 from twistedkv.config.memory import MemoryLimit
 from twistedkv.errors import Code
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.server.persistence import database
-from twistedkv.server.watch import backlog
+from twistedkv.server.watch import backlog, history
 from twistedkv.storage.backend import DamagedError
 
 VALUE = bytes(100_000)
@@ -56,6 +57,33 @@ class BacklogTests(WatchCase):
         self.assertEqual(oldest.error.code, Code.UNAVAILABLE)
         self.assertEqual([call.done for call in [reading, *others]], [False] * 4)
         self.assertEqual(self.member.hub.watchers, 4)
+
+
+class LargeRevisionTests(WatchCase):
+    """A deletion of 3,000 keys, whose events are more than a member always has room for."""
+
+    def delete(self, free_bytes: int) -> list[pb.WatchResponse]:
+        """Returns the last response of a watch for all keys, and of one for a single key."""
+        self.patch(history, "BATCH_BYTES", 10_000)
+        cgroup = FakeCgroup(1 << 20)
+        for start in range(0, 3000, 100):
+            puts = [pb.RequestOp(request_put={"key": b"k%04d" % number}) for number in range(start, start + 100)]
+            self.member.answer("Txn", pb.TxnRequest(success=puts))
+        calls = self.watch(b"k", range_end=b"l"), self.watch(b"k2999")
+        cgroup.free_bytes, self.member.hub.delivery.memory.limit = free_bytes, cgroup.limit
+        self.member.hub.shared.recent.revision_bytes = 10_000
+        self.revision = self.member.answer(
+            "DeleteRange", pb.DeleteRangeRequest(key=b"k", range_end=b"l")
+        ).header.revision
+        self.member.clock.pump([0.1] * 5)
+        return [pb.WatchResponse.FromString(call.sent[-1]) for call in calls]
+
+    def test_events_that_fit_are_sent(self) -> None:
+        self.assertEqual([len(response.events) for response in self.delete(free_bytes=1 << 20)], [3000, 1])
+
+    def test_otherwise_only_the_large_watch_has_to_read_again(self) -> None:
+        large, small = self.delete(free_bytes=200_000)
+        self.assertEqual((large.canceled, large.compact_revision, len(small.events)), (True, self.revision + 1, 1))
 
 
 class MemoryLimitTests(WatchCase):

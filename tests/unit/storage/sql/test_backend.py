@@ -47,6 +47,10 @@ class EagerIndexTests(OnSQLite, ReferenceCase, SynchronousTestCase):
         indexed = self.select("SELECT key, revision FROM key_revisions")
         self.assertEqual(indexed, [(b"a", pack(1)), (b"a", pack(3)), (b"b", pack(2))])
 
+    def test_a_long_key_counts_as_several_rows(self) -> None:
+        self.backend.write(Batch([put(1, bytes(300))]))
+        self.assertEqual(self.select("SELECT revision FROM key_revisions"), [(pack(1),)])
+
 
 class SQLBackendTests(OnSQLite, SynchronousTestCase):
     """What is specific to SQL."""
