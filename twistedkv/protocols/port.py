@@ -137,10 +137,10 @@ class AcceptedConnection(Protocol):
                 self._write_batch.mark(self)
             if self.sender.client != self._contention.last:
                 self._contention.note(self.sender.client)
-            if not grpc.idle:
+            if not grpc.idle or grpc.unparsed_bytes:
                 self._timers.watch_deadline(grpc.next_deadline_s)
-            if grpc.request_bytes > self._counted_above_bytes:
-                self._count_requests()
+                if grpc.request_bytes > self._counted_above_bytes:
+                    self._count_requests()
             if grpc.owes_ack:
                 self._timers.owe_ack(self)
             if grpc.held:

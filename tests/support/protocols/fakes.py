@@ -202,6 +202,7 @@ class FakeGrpc:
         self.held = False
         self.owes_ack = False
         self.idle = True
+        self.unparsed_bytes = 0
         self.next_deadline_s = self.check_s = self.reminder_s = inf
         self.due_s: float | None = inf  # what keep_alive returns
         self.received = b""

@@ -101,11 +101,6 @@ class CallConnection(ServerConnection[GrpcRequest]):
         return self.held_bytes + self._complete.used_bytes + CALL_BYTES * len(self.streams) + self.unparsed_bytes
 
     @property
-    def unparsed_bytes(self) -> int:
-        """The size of an incomplete frame and header block."""
-        return len(self._partial) if self._block is None else len(self._partial) + len(self._block)
-
-    @property
     def complete_bytes(self) -> int:
         """The size of the requests above ``SMALL_BYTES`` whose response is not sent yet."""
         return self._complete.used_bytes

@@ -64,6 +64,7 @@ class HTTP2Connection[H]:
         self._waits = 0  # How many times in a row the peer had to wait, and got no response.
         self._waited_progress = 0  # The value of ``flow.progress`` after the last wait.
         self._partial = b""  # An incomplete frame.
+        self.unparsed_bytes = 0  # The size of that and of ``_block``.
         self._block: bytearray | None = None  # A header block whose END_HEADERS has not arrived yet.
         self._block_head = (0, 0)  # The stream ID and the flags of that block.
         self._continuations = 0
@@ -92,11 +93,15 @@ class HTTP2Connection[H]:
         if self._partial:
             data = self._partial + data
         if self.held:
-            self._partial = data
+            self._partial, self.unparsed_bytes = data, len(data)
             return
         try:
             done = self._take_frames(data)
-            self._partial = data[done:] if done < len(data) else b""
+            if done < len(data) or self._block is not None:
+                self._partial = data[done:]
+                self.unparsed_bytes = len(self._partial) + (0 if self._block is None else len(self._block))
+            else:
+                self._partial, self.unparsed_bytes = b"", 0
             if self.flow.paused:
                 self._count_unread()
         except ProtocolError as error:
