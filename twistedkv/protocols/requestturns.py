@@ -129,7 +129,8 @@ class RequestTurns:
             self._is_drained(connection, sender.sizes) if wants_turn else sender.sizes.data <= LARGE_BYTES
         ):
             del self._turns[connection]
-        may_continue = connection in self._turns or not (self._is_short or connection in self._waiting)
+        has_turn = connection in self._turns and self._turns[connection][0] < TURN_CHECKS
+        may_continue = has_turn or not (self._is_short or connection in self._waiting)
         if may_continue or not wants_turn:
             self._end_wait(connection)
             connection.limit_requests(self._share_bytes)
@@ -237,7 +238,9 @@ class RequestTurns:
             is_idle = not sender.sizes.complete and abs(sender.sizes.held - held_bytes) < LARGE_BYTES
             if checks:  # The turn may have begun just before its first check.
                 sender.is_slow = is_idle and not connection.has_input
-                if sender.is_slow or checks + 1 >= TURN_CHECKS:
+                # Credit cannot be taken back, so the next turn waits until the member has read what this one allowed.
+                is_unread = sender.sizes.promised > sender.sizes.held and connection.has_input
+                if sender.is_slow or (checks + 1 >= TURN_CHECKS and not is_unread):
                     del self._turns[connection]
         self._give_turns()
 

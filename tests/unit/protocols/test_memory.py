@@ -430,6 +430,12 @@ class TurnTests(PortCase):
         self.send(self.wires[5], h2_head("/later", 3))
         self.assertEqual(len(self.site.writers), 1)
 
+    def test_no_more_credit_is_given_while_the_member_is_late_in_reading(self) -> None:
+        has_credit = self.begin_h2_uploads(10)
+        self.patch(port_module, "has_input", lambda _: True)
+        self.run_for(5)
+        self.assertEqual(sum(has_credit()), 3)
+
     def test_the_oldest_and_the_newest_get_the_next_turns(self) -> None:
         has_credit = self.begin_h2_uploads(10)
         self.run_for(2 * requestturns.TURN_CHECK_S)
