@@ -44,7 +44,7 @@ from twistedkv.protocols.requestturns import LARGE_BYTES, STEP_BYTES, RequestSiz
 from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.sockets.descriptors import usable_descriptors
 from twistedkv.protocols.sockets.poller import SUPPORTED, Poller
-from twistedkv.protocols.sockets.readiness import has_input
+from twistedkv.protocols.sockets.readiness import has_input, limit_input
 from twistedkv.protocols.sockets.sharedport import listen_tcp
 from twistedkv.protocols.sockets.staleevents import skip_pending_events
 from twistedkv.protocols.sockets.transport import READ_BYTES, DirectTransport, ProtocolFactory
@@ -253,6 +253,8 @@ class AcceptedConnection(Protocol):
             self.transport.read_bytes = READ_BYTES if self._http1.request_bytes else self._port.first_read_bytes
             if self._is_paused or was_paused:
                 self._http1.pause_reading(self._is_paused)
+            if self._is_paused and not was_paused and self._port.counts_sockets:
+                limit_input(self.transport.transport, SOCKET_BYTES // 2)  # What it has received already may be more.
         elif self._grpc is not None:
             self._grpc.is_paused = self._is_paused
             if size_bytes:
