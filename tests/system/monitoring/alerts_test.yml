@@ -163,7 +163,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="KVMemoryNearlyFull",job="kv",instance="a"}', value: 1}
-          - {labels: '{alertname="KVMemoryFull",job="kv",server_id="c"}', value: 1}
+          - {labels: '{alertname="KVMemoryFull",job="kv"}', value: 1}
 
   - name: Files larger than the quota, with mostly dead rows, and with mostly keys
     interval: 1m
