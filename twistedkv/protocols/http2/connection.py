@@ -6,7 +6,7 @@ gRPC server and client, which may also handle a whole request or response in one
 by frame. Server push, priorities and CONNECT are not supported.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from functools import partial
 from typing import Final
 
@@ -18,7 +18,6 @@ from twistedkv.protocols.http2.frames import HEAD, HEAD_BYTES, MAX_STREAM_ID, Er
 from twistedkv.protocols.http2.hpack import NO_TABLE, Fields, HeaderDecoder
 from twistedkv.protocols.http2.limits import MAX_WAITS, RESET_POINTS, ControlFrames, HTTP2Limits, limit_exceeded
 from twistedkv.protocols.http2.streams import HTTP2Stream
-from twistedkv.scheduling.slices import Steps, at_once, drained
 
 SLICE_STREAMS: Final = 64  # Ending this many streams takes about a millisecond.
 _MEMO_BLOCKS: Final = 256  # Each connection caches this many decoded header blocks.
@@ -47,7 +46,7 @@ class HTTP2Connection[H]:
 
     def __init__(self, limits: HTTP2Limits) -> None:
         self._on_output: Callable[[], None] = lambda: None  # See _announce().
-        self.run_in_slices: Callable[[Steps[None]], object] = at_once
+        self.run_in_slices: Callable[[Generator[None]], object] = list
         self.closing = False
         self.held = False
         self.error: tuple[ErrorCode, str] | None = None
@@ -522,11 +521,12 @@ class HTTP2Connection[H]:
         if len(streams) > SLICE_STREAMS:
             self.run_in_slices(_in_slices(streams, action))
         else:
-            at_once(_in_slices(streams, action))
+            list(_in_slices(streams, action))
 
 
-def _in_slices(streams: list[HTTP2Stream], action: Callable[[HTTP2Stream], None]) -> Steps[None]:
-    for count, stream in enumerate(drained(streams), 1):
-        action(stream)
+def _in_slices(streams: list[HTTP2Stream], action: Callable[[HTTP2Stream], None]) -> Generator[None]:
+    streams.reverse()
+    for count in range(1, len(streams) + 1):
+        action(streams.pop())
         if not count % SLICE_STREAMS:
             yield
