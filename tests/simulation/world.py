@@ -150,6 +150,11 @@ class World:
         machine = self.machines.get(member_id)
         return 0.0 if machine is None else machine.condition.network_delay_s(random)
 
+    def wall_s_of(self, member_id: int) -> float:
+        """The time of day on a member's machine."""
+        machine = self.machines.get(member_id)
+        return self.clock.wall_s() if machine is None else machine.wall_s()
+
     def damaged_snapshot_taken(self, target: int) -> None:
         """A member has accepted a snapshot that the network has damaged."""
         self.violate(Violation(f"{target:x} has taken a snapshot that was damaged on its way"))

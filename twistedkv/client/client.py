@@ -352,6 +352,7 @@ class Client:
 
         Raises:
             TooEarlyError: the server's history does not go back that far.
+            KVError: the server does not know the times of the revisions around that time.
             NoTimesError: the server does not record times, for example because it is etcd.
         """
         return await revision_at(self.channel, moment)

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from twistedkv.pb import rpc_pb2 as twistedkv_dot_pb_dot_rpc__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1atwistedkv/pb/history.proto\x12\ttwistedkv\x1a\x16twistedkv/pb/rpc.proto\"2\n\x0cTimesRequest\x12\x11\n\trevisions\x18\x01 \x03(\x03\x12\x0f\n\x07seconds\x18\x02 \x03(\x03\"\x91\x01\n\rTimesResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x0f\n\x07seconds\x18\x02 \x03(\x03\x12\x11\n\trevisions\x18\x03 \x03(\x03\x12\x17\n\x0foldest_revision\x18\x04 \x01(\x03\x12\x15\n\roldest_second\x18\x05 \x01(\x03\"0\n\x0e\x41uthorsRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x11\n\trevisions\x18\x02 \x03(\x03\"\xa9\x01\n\x0f\x41uthorsResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x38\n\x07\x61uthors\x18\x02 \x03(\x0b\x32\'.twistedkv.AuthorsResponse.AuthorsEntry\x1a.\n\x0c\x41uthorsEntry\x12\x0b\n\x03key\x18\x01 \x01(\x03\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x32\x87\x01\n\x07History\x12:\n\x05Times\x12\x17.twistedkv.TimesRequest\x1a\x18.twistedkv.TimesResponse\x12@\n\x07\x41uthors\x12\x19.twistedkv.AuthorsRequest\x1a\x1a.twistedkv.AuthorsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1atwistedkv/pb/history.proto\x12\ttwistedkv\x1a\x16twistedkv/pb/rpc.proto\"H\n\x0cTimesRequest\x12\x11\n\trevisions\x18\x01 \x03(\x03\x12\x0f\n\x07seconds\x18\x02 \x03(\x03\x12\x14\n\x0cserializable\x18\x03 \x01(\x08\"\x91\x01\n\rTimesResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x0f\n\x07seconds\x18\x02 \x03(\x03\x12\x11\n\trevisions\x18\x03 \x03(\x03\x12\x17\n\x0foldest_revision\x18\x04 \x01(\x03\x12\x15\n\roldest_second\x18\x05 \x01(\x03\"0\n\x0e\x41uthorsRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x11\n\trevisions\x18\x02 \x03(\x03\"\xa9\x01\n\x0f\x41uthorsResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x38\n\x07\x61uthors\x18\x02 \x03(\x0b\x32\'.twistedkv.AuthorsResponse.AuthorsEntry\x1a.\n\x0c\x41uthorsEntry\x12\x0b\n\x03key\x18\x01 \x01(\x03\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x32\x87\x01\n\x07History\x12:\n\x05Times\x12\x17.twistedkv.TimesRequest\x1a\x18.twistedkv.TimesResponse\x12@\n\x07\x41uthors\x12\x19.twistedkv.AuthorsRequest\x1a\x1a.twistedkv.AuthorsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,15 +35,15 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_AUTHORSRESPONSE_AUTHORSENTRY']._loaded_options = None
   _globals['_AUTHORSRESPONSE_AUTHORSENTRY']._serialized_options = b'8\001'
   _globals['_TIMESREQUEST']._serialized_start=65
-  _globals['_TIMESREQUEST']._serialized_end=115
-  _globals['_TIMESRESPONSE']._serialized_start=118
-  _globals['_TIMESRESPONSE']._serialized_end=263
-  _globals['_AUTHORSREQUEST']._serialized_start=265
-  _globals['_AUTHORSREQUEST']._serialized_end=313
-  _globals['_AUTHORSRESPONSE']._serialized_start=316
-  _globals['_AUTHORSRESPONSE']._serialized_end=485
-  _globals['_AUTHORSRESPONSE_AUTHORSENTRY']._serialized_start=439
-  _globals['_AUTHORSRESPONSE_AUTHORSENTRY']._serialized_end=485
-  _globals['_HISTORY']._serialized_start=488
-  _globals['_HISTORY']._serialized_end=623
+  _globals['_TIMESREQUEST']._serialized_end=137
+  _globals['_TIMESRESPONSE']._serialized_start=140
+  _globals['_TIMESRESPONSE']._serialized_end=285
+  _globals['_AUTHORSREQUEST']._serialized_start=287
+  _globals['_AUTHORSREQUEST']._serialized_end=335
+  _globals['_AUTHORSRESPONSE']._serialized_start=338
+  _globals['_AUTHORSRESPONSE']._serialized_end=507
+  _globals['_AUTHORSRESPONSE_AUTHORSENTRY']._serialized_start=461
+  _globals['_AUTHORSRESPONSE_AUTHORSENTRY']._serialized_end=507
+  _globals['_HISTORY']._serialized_start=510
+  _globals['_HISTORY']._serialized_end=645
 # @@protoc_insertion_point(module_scope)

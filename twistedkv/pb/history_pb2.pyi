@@ -9,12 +9,14 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class TimesRequest(_message.Message):
-    __slots__ = ("revisions", "seconds")
+    __slots__ = ("revisions", "seconds", "serializable")
     REVISIONS_FIELD_NUMBER: _ClassVar[int]
     SECONDS_FIELD_NUMBER: _ClassVar[int]
+    SERIALIZABLE_FIELD_NUMBER: _ClassVar[int]
     revisions: _containers.RepeatedScalarFieldContainer[int]
     seconds: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, revisions: _Optional[_Iterable[int]] = ..., seconds: _Optional[_Iterable[int]] = ...) -> None: ...
+    serializable: bool
+    def __init__(self, revisions: _Optional[_Iterable[int]] = ..., seconds: _Optional[_Iterable[int]] = ..., serializable: _Optional[bool] = ...) -> None: ...
 
 class TimesResponse(_message.Message):
     __slots__ = ("header", "seconds", "revisions", "oldest_revision", "oldest_second")

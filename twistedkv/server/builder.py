@@ -22,6 +22,7 @@ from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import Entry, MessageType, Snapshot
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.auth.tokens import TokenProvider
+from twistedkv.server.clusterclock import ClusterClock
 from twistedkv.server.core.applyqueue import ApplyQueue
 from twistedkv.server.core.clients import ClientActivity
 from twistedkv.server.core.events import MemberEvents
@@ -42,7 +43,7 @@ from twistedkv.server.leadership.exchange import ReportExchange
 from twistedkv.server.leadership.monitor import LeaderMonitor
 from twistedkv.server.lease.builder import build_leases
 from twistedkv.server.member import Member
-from twistedkv.server.parts import ClusterParts, HostEnvironment, MemberWAL, RequestParts
+from twistedkv.server.parts import ClusterParts, HostEnvironment, MemberWAL, RequestParts, WALAtStart
 from twistedkv.server.persistence.database import MemberDatabase, MemberState
 from twistedkv.server.persistence.followers import LaggingFollowers
 from twistedkv.server.persistence.quota import DatabaseQuota
@@ -280,9 +281,9 @@ def _build_state(
     loaded.v2.hub.history.fit_quota(host.config.quota_backend_bytes)
     applier = applier_type.of(loaded)
     connect_tokens(applier, tokens)
-    recovered = storage.recovered
-    times = TimeRecorder(host.wall_s, recovered.last_index, recovered.written_s, recovered.hard_state.commit)
-    times.begin(loaded.store.revision, loaded.last_second)
+    cluster_clock = ClusterClock(storage.member_id, applier.membership, host.wall_s, host.monotonic_s)
+    times = TimeRecorder(applier.store, cluster_clock.second, cluster_clock.is_prompt)
+    times.begin(loaded)
     database = MemberDatabase(
         applier,
         storage.backend,
@@ -297,7 +298,7 @@ def _build_state(
     sweeper = CompactionSweeper(
         applier.store, database.run_after_flush, host.reactor, loaded.compaction_done, host.metrics, needs_hashes
     )
-    return MemberState(applier, database, sweeper, host.wall_s)
+    return MemberState(applier, database, sweeper, host.wall_s, cluster_clock)
 
 
 def connect_tokens(applier: Applier, tokens: TokenProvider) -> None:
@@ -338,7 +339,8 @@ def _build_wal(
         keep_previous=state.database.is_remote,
         memory=host.memory,
     )
-    return MemberWAL(node, writer, compactor)
+    at_start = WALAtStart(recovered.last_index, recovered.hard_state.commit, recovered.written_s)
+    return MemberWAL(node, writer, compactor, at_start)
 
 
 def _build_cluster(
@@ -360,6 +362,7 @@ def _build_cluster(
         MemberHistories(storage.member_id, storage.history, storage.loaded.meta, state.database, lifecycle.halt),
     )
     peers = host.connect(replication)
+    state.cluster_clock.peer_wall_s = peers.wall_s
     wal.compactor.followers = LaggingFollowers(
         node=node,
         compactor=wal.compactor,
@@ -444,6 +447,7 @@ def _build_requests(
         wake=lifecycle.wake,
         v2_refusal=cluster.guard.refusal,
         can_bind=cluster.replication.leader_has_bound_proposals,
+        time_field=state.cluster_clock.field,
     )
     write_queues = WriteQueues(
         contention=host.slicer.contention,

@@ -55,12 +55,22 @@ class HostEnvironment:
 
 
 @dataclass(frozen=True, slots=True)
+class WALAtStart:
+    """The WAL as the last process has left it."""
+
+    last_index: int
+    commit: int
+    written_s: float  # When it was last written, in Unix time; 0 if that is unknown.
+
+
+@dataclass(frozen=True, slots=True)
 class MemberWAL:
     """The Raft node, and its WAL."""
 
     node: RaftNode
     writer: WALWriter
     compactor: WALCompactor
+    at_start: WALAtStart
 
 
 @dataclass(frozen=True, slots=True)

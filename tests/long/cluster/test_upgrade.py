@@ -43,6 +43,29 @@ class UpgradeTests(CommandCase):
             self.assertEqual(missing([writer], member, b"w"), [], member.name)
         watcher.wait_for(max(writer.acknowledged.values()), HANG_S)
 
+    def test_times_of_revisions(self) -> None:
+        """Upgraded members give their changes the same time, and keep the times that the earlier release has stored."""
+        cluster = self.cluster_of(*[EarlierProcess] * 3)
+        cluster.start()
+        first, *_, last = cluster.members
+
+        def times(member: ServerProcess) -> list[str]:
+            self.server = member
+            return [each["time"] for each in self.tkv_json("history", "key")]
+
+        self.server = first
+        self.put_all({"key": "before"})
+        stored = {member.name: times(member) for member in cluster.members}
+        for member in cluster.members:
+            member.upgrade()
+            last.stop()
+            self.server = first
+            self.put_all({"key": member.name})
+            last.start()
+        for member in cluster.members:
+            self.assertEqual(times(member)[:1], stored[member.name])
+        self.assertEqual({times(member)[-1] for member in cluster.members}, {times(first)[-1]})
+
     def test_rollback(self) -> None:
         """One member after the other goes back to the earlier release with its data, and no write is lost."""
         cluster = self.cluster_of(*[EarlierProcess] * 3)

@@ -11,6 +11,7 @@ from tests.simulation.actors.tenants import audit_all
 from tests.simulation.checks.identity import check_identity
 from tests.simulation.checks.restores import why_not_backed_up
 from tests.simulation.checks.secrecy import check_secrecy
+from tests.simulation.checks.times import check_times
 from tests.simulation.checks.trust import check_trust
 from tests.simulation.checks.truth import Violation
 from tests.simulation.checks.worstday import why_trust_not_backed_up
@@ -132,6 +133,7 @@ async def judge(world: Any) -> None:
     hashes = {machine.name: await _check_member(world, machine) for machine in world.cluster.belonging()}
     if len(set(hashes.values())) != 1:
         raise Violation(f"HashKV differs: {hashes}")
+    await check_times(world)
     world.history.check()
     world.tenures.check()
     if world.plan.quotas:

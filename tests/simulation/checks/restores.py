@@ -19,6 +19,7 @@ from twistedkv.server.backup.restoreplan import AmbiguousError
 from twistedkv.server.backup.store import BackupError
 from twistedkv.server.backup.windows import RestoreTarget, recovery_windows
 from twistedkv.server.snapshot.load import load_state
+from twistedkv.state.entrytime import second_in
 from twistedkv.storage.memory import MemoryBackend
 
 
@@ -129,12 +130,16 @@ def _has_no_right_time(world: Any, restored: RestoredState) -> bool:
 
 
 def _committed_s(world: Any, revision: int) -> float:
-    """When a revision was reached. The only voter commits an entry by writing it, even if it then crashes."""
+    """When a revision counts as reached: when it was committed, or at the time in its entry if that was in its term.
+
+    The only voter commits an entry by writing it, even if it then crashes.
+    """
     truth = world.truth
     if revision == 1:
         return 0.0
     index = min(index for index, entry in truth.entries.items() if entry.revision == revision)
     members, _ = truth.members_at(index)
-    if sum(not each.is_learner for each in members) == 1:
-        return world.backups.logged_s[truth.entries[index].term, index]
-    return truth.reached_s[revision]
+    is_alone = sum(not each.is_learner for each in members) == 1
+    committed_s = world.backups.logged_s[truth.entries[index].term, index] if is_alone else truth.reached_s[revision]
+    second = second_in(truth.entries[index].data) if truth.applied_in[index] == truth.entries[index].term else 0
+    return min(committed_s, second + 1) if second else committed_s

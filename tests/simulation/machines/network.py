@@ -17,6 +17,7 @@ from tests.simulation.machines.clock import ProcessTime, SimulatedClock
 from tests.simulation.machines.deliveries import NOTICE_S, Delivery, Question, Site
 from tests.simulation.machines.inequality import Inequality
 from twistedkv.protocols.peer.interfaces import PeerReply, PeerVersion
+from twistedkv.protocols.peer.link import PROBE_INTERVAL_S
 from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.raft.messages import PROPOSALS, Message, MessageType
 from twistedkv.raft.wire import EntryEncoder, decode_message, encode_message
@@ -52,6 +53,9 @@ class Observer(Protocol):
 
     def added_delay_s(self, member_id: int, random: Random) -> float:
         """By how much a member's machine delays the next message."""
+
+    def wall_s_of(self, member_id: int) -> float:
+        """The time of day on a member's machine."""
 
     def damaged_snapshot_taken(self, target: int) -> None:
         """A member has accepted a damaged snapshot."""
@@ -277,6 +281,7 @@ class SimulatedTransport:
         self._election_timeout_ms = election_timeout_ms  # the same on all members
         self._peers: dict[int, tuple[str, ...]] = {}
         self._remotes: set[int] = set()
+        self._readings: dict[int, tuple[float, float]] = {}  # when each peer's clock was read, and its offset
         self._accepts_any_member = accepts_any_member  # so those that dial this member can be reached
         self._entries = EntryEncoder()
         self._questions: list[Question] = []
@@ -321,6 +326,15 @@ class SimulatedTransport:
         is_peer = member_id in self._peers or self._accepts_any_member
         return self._network.active_since(self.me, member_id) if is_peer else None
 
+    def wall_s(self, member_id: int) -> float | None:
+        """Like the real transport, read the peer's clock when it connects, and then every few seconds."""
+        now_s, since_s = self.time.seconds(), self.active_since(member_id)
+        read_s, offset_s = self._readings.get(member_id, (0.0, None))
+        if since_s is not None and (read_s < since_s or now_s - read_s >= PROBE_INTERVAL_S):
+            offset_s = self._network.observer.wall_s_of(member_id) - now_s
+            self._readings[member_id] = now_s, offset_s
+        return None if offset_s is None else now_s + offset_s
+
     def is_dialled(self) -> bool:
         """Only asked by a member that has moved, which nobody would reach at its recorded URL."""
         return False
@@ -334,6 +348,7 @@ class SimulatedTransport:
             is_ours=True,
             has_extensions=extended,
             election_timeout_ms=self._election_timeout_ms if extended else 0,
+            adds_times=extended,
         )
 
     def send(self, messages: Sequence[Message]) -> None:

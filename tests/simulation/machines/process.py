@@ -159,6 +159,8 @@ class Process:
         member.events.applied_one = self._applied_one
         member.events.has_loaded = self.has_loaded
         member.requests.leases.renew = partial(self._renew, member)
+        if not self._world.network.announces_extensions(member.cluster.member_id):
+            member.requests.proposals.time_field = bytes
 
     def has_loaded(self, loaded: LoadedState) -> None:
         """Check a state that was loaded from the database or from a snapshot."""

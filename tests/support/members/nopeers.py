@@ -28,6 +28,9 @@ class NoPeers:
     def active_since(self, member_id: int) -> float | None:
         return self.active.get(member_id)
 
+    def wall_s(self, member_id: int) -> None:
+        return None
+
     def version(self, member_id: int) -> PeerVersion | None:
         return self.versions.get(member_id, PeerVersion(3, 5))
 

@@ -70,6 +70,9 @@ class NetworkPeers(NoPeers):
     def active_since(self, member_id: int) -> float | None:
         return 0.0 if member_id in self._network.listening else None
 
+    def wall_s(self, member_id: int) -> None:
+        return None
+
     def send(self, messages: Sequence[Message]) -> None:
         for message in messages:
             self._network.reactor.callLater(0, self._deliver, message)

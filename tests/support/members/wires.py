@@ -38,6 +38,7 @@ class Wires:
         self.spoil: Callable[[bytes], bytes] = lambda piece: piece  # may damage parts of snapshots
         self.snapshots: list[tuple[int, bool]] = []  # receiver, and whether it was accepted
         self.versions: dict[int, PeerVersion] = {}  # of members that do not have ours
+        self.clocks: dict[int, Callable[[], float]] = {}  # the times of day that the other members can read
         self.change_version: Callable[[int, bytes], bytes] = lambda _, answer: answer  # of a member, as others see it
         self.tell_removed = True  # notify removed members that send messages
 
@@ -90,6 +91,9 @@ class WireEnd:
     def active_since(self, member_id: int) -> float | None:
         reached = member_id in self.urls and self._wires.reaches(self._me, member_id)
         return max(self._since_s, self._wires.ends[member_id]._since_s) if reached else None
+
+    def wall_s(self, member_id: int) -> float | None:
+        return self._wires.clocks[member_id]() if member_id in self._wires.clocks else None
 
     def version(self, member_id: int) -> PeerVersion | None:
         return (

@@ -199,7 +199,7 @@ class InconsistentTablesCases(OnDatabase):
         self.assertEqual(machine.replacements, 0)
 
     def test_times(self) -> None:
-        """Times of another moment are repaired without a replacement, and missing ones count as the latest."""
+        """Times of another moment are repaired without a replacement, and the last one is known again."""
         machine = self.begin()
         latest = self.select("SELECT max(second) FROM revision_times")
         for base, other in (("old", "new"), ("new", "old")):

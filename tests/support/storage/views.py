@@ -12,6 +12,7 @@ from twistedkv.state.v2.watch import V2Hub
 from twistedkv.storage.backend import Batch, Bucket, RevisionRow, main_of
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put, tombstone
 from twistedkv.storage.memory import MemoryBackend
+from twistedkv.storage.mvcc.undated import UndatedRange, undated_records
 from twistedkv.storage.sql import schema
 
 # Bytes at the limits of what UTF-8 allows in each position.
@@ -100,6 +101,17 @@ class ViewCases(WithBackend):
             found = with_unix_times(self.select(f"SELECT {time} FROM {view} ORDER BY {order}"))
             self.assertEqual([each for (each,) in found], wanted)
         self.assertEqual(with_unix_times(self.select("SELECT * FROM store")), [(7, 1_000_000_060, None, None)])
+
+    def test_undated_revisions(self) -> None:
+        """Their time is NULL, and not that of the revision before."""
+        undated = undated_records([UndatedRange(3, 4, 0), UndatedRange(10, 11, 1_000_000_060)])
+        records = {(Bucket.META, key): value for key, value in {b"revision": b"11", **undated}.items()}
+        self.backend.write(Batch([put(main, b"key%d" % main) for main in range(2, 12)], records))
+        self.set_times({2: 1_000_000_000})
+        for view, revision, time in (("history", "revision", "time"), ("keys", "mod_revision", "mod_time")):
+            found = self.select(f"SELECT {revision} FROM {view} WHERE {time} IS NULL ORDER BY {revision}")
+            self.assertEqual(found, [(3,), (4,), (10,), (11,)])
+        self.assertEqual(self.select("SELECT time FROM store"), [(None,)])
 
     def test_distant_times(self) -> None:
         """A second may have any number of revisions, and may be after 2038."""

@@ -25,7 +25,7 @@ def wait_for_a_later_second() -> None:
 class HistoryTests(ServerCase):
     def test_times_survive_a_crash(self) -> None:
         """Revisions have the second in which they were reached. After a crash, changes that are replayed from the log
-        get the time at which they were written to it, not that of the restart."""
+        keep their time."""
         (server,) = self.start(TwistedkvProcess, plaintext=True)
         kv = BlockingClient(server.endpoint, timeout_s=HANG_S)
         self.addCleanup(kv.close)
@@ -97,12 +97,17 @@ class PastTimeTests(CommandCase):
         self.assertEqual(self.tkv("get", "/a/theme", "--at", oldest["time"]), "/a/theme\nlight\n")
 
     def test_each_member_knows_the_times(self) -> None:
-        """Followers answer, too."""
+        """All members give the same times, also one that was down during the changes."""
         cluster = self.cluster_of(*[TwistedkvProcess] * 3, secure=False)
         cluster.start()
-        self.server = cluster.members[0]
+        self.server, _, late = cluster.members
+        late.stop()
         before = self.change()
+        wait_for_a_later_second()
+        late.start()
+        times = [each["time"] for each in self.tkv_json("history", "/a/theme")]
+        self.assertTrue(times[0] < before < times[1], (times, before))
         for self.server in cluster.members:
             self.assertEqual(self.tkv("get", "/a/theme", "--at", before), "/a/theme\ndark\n")
-            self.assertEqual(len([each["time"] for each in self.tkv_json("history", "/a/theme")]), 2)
+            self.assertEqual([each["time"] for each in self.tkv_json("history", "/a/theme")], times)
         self.assertIn("Reverted 1 key ", self.tkv("revert", "/a/theme", "--to", before, "--yes"))

@@ -24,7 +24,7 @@ ORDER = {
     "twistedkv.agent.http": "blocking replies connections consul catalog service",
     "twistedkv.client": "methods greenlets transport awaitable asyncioreactor loopthread config kv "
     "concurrency discovery",
-    "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
+    "twistedkv.server": "ids waiters clusterclock metrics auth integrity versions watch persistence bootstrap "
     "etcdfiles snapshot core parts backup peersite lease leadership member builder membership diagnosis tasks",
     "twistedkv.app": "hints tree freeports data+platform+pki+repair+restore member service process",
     "twistedkv.cli": "options encoding command failures output terminal arguments files signals memberoptions manual "

@@ -9,6 +9,7 @@ from typing import Final
 from twistedkv.api.rest.exchange import RestExchange
 from twistedkv.api.rest.problems import ProblemError, ProblemKind, invalid, quoted
 from twistedkv.api.rest.requests import RestRequest
+from twistedkv.api.services.history import UndatedError
 from twistedkv.keyspace.timeparse import FutureTimeError, parse_time
 from twistedkv.pb.history_pb2 import TimesRequest
 from twistedkv.pb.methods import TIMES
@@ -32,7 +33,12 @@ class RevisionResolver:
         """The revision of a request; 0 for the current one. The member must be up to date."""
         if not request.moment:
             return request.revision
-        times = await exchange.ask(TIMES, TimesRequest(seconds=[self._second_of(request.moment)]))
+        try:
+            times = await exchange.ask(
+                TIMES, TimesRequest(seconds=[self._second_of(request.moment)], serializable=True)
+            )
+        except UndatedError as error:
+            raise ProblemError(ProblemKind.COMPACTED, f"Use rev instead of at: {error.reason}.") from None
         (revision,) = times.revisions
         if revision:
             return revision

@@ -128,7 +128,7 @@ def all_methods(
         view_sizes=requests.read_memory.views,
         part_bytes=member.config.max_request_bytes,
     )
-    history = HistoryService(store=applier.store, database=database, headers=headers)
+    history = HistoryService(store=applier.store, database=database, headers=headers, reads=requests.reads)
     authors = AuthorsService(
         store=applier.store,
         database=database,

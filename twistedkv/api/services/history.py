@@ -1,6 +1,6 @@
 """The History service, which only twistedkv has: the times and authors of revisions, and the revision at a time.
 
-Each member answers from its own database and audit log, and members need not agree on the times.
+Each member answers from its own database and audit log.
 """
 
 from collections.abc import Callable, Mapping
@@ -17,11 +17,14 @@ from twistedkv.pb.methods import AUTHORS, TIMES
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.scheduling.slices import Steps
+from twistedkv.server.clusterclock import MAX_SKEW_S
+from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.replies import ResponseHeaders, replying, with_database
-from twistedkv.storage.backend import MAX_MAIN, Backend, TimedBackend
+from twistedkv.storage.backend import MAX_MAIN, Backend, Bucket, TimedBackend
 from twistedkv.storage.mvcc.fetching import RevisionGoneError, StorageQuery
 from twistedkv.storage.mvcc.store import Store
+from twistedkv.storage.mvcc.undated import range_of, undated_in
 
 MAX_NUMBERS: Final = 5_000  # The maximum number of revisions and seconds in one request.
 _PER_CALL: Final = 250  # One database query looks up this many revisions and as many seconds, which takes about 10 ms.
@@ -32,6 +35,14 @@ FindAuthors = Callable[[Mapping[int, int]], Deferred[dict[int, str]]]
 """Searches the audit log for revisions, given the second of each; see :mod:`twistedkv.api.auditsearch`."""
 
 
+class UndatedError(RPCError):
+    """The revision at a time cannot be told, because the times of the revisions around it are unknown."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(Code.FAILED_PRECONDITION, f"twistedkv: use a revision instead of this time: {reason}")
+        self.reason = reason
+
+
 @dataclass(kw_only=True, eq=False)
 class HistoryService:
     """Implements History.Times, which maps revisions to times and back."""
@@ -39,6 +50,7 @@ class HistoryService:
     store: Store
     database: MemberDatabase
     headers: ResponseHeaders
+    reads: ReadIndexQueue
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -52,6 +64,8 @@ class HistoryService:
                 Code.INVALID_ARGUMENT,
                 f"twistedkv: {count} revisions and seconds in one request; ask for at most {MAX_NUMBERS} at a time",
             )
+        if not request.serializable and max(request.seconds, default=-1) >= self.database.times.last_second:
+            await self.reads.until_readable()  # The cluster may have more revisions from before that time.
         header = self.headers.now()
         oldest, newest = max(self.store.compacted, 1), self.store.revision
         response = TimesResponse()
@@ -121,33 +135,49 @@ def _ask_times(
         after_write: first write all applied changes, with their times, to the database.
     """
     needed_revision = MAX_MAIN if after_write else 0
-    query = StorageQuery(partial(find_times, request=request, oldest=oldest, newest=newest), needed_revision)
+    find = partial(find_times, request=request, oldest=oldest, newest=newest, now=database.times.now())
+    query = StorageQuery(find, needed_revision)
     return with_database(database, partial(database.ask_for_client, query))
 
 
-def find_times(backend: Backend, request: TimesRequest, oldest: int, newest: int) -> TimesResponse:
+def find_times(backend: Backend, request: TimesRequest, oldest: int, newest: int, now: int) -> TimesResponse:
     """Answer a request from the database. Blocks.
 
     Args:
         oldest, newest: the bounds of the revisions that can be read.
+        now: the current second; 0 if it is unknown.
+
+    Raises:
+        UndatedError: the revision at one of the seconds is unknown, although the history goes back that far.
     """
     if not isinstance(backend, TimedBackend):
         return TimesResponse(
             seconds=[0] * len(request.revisions), revisions=[0] * len(request.seconds), oldest_revision=oldest
         )
     # These revisions may be higher than newest, if changes were made in the meantime.
-    following = backend.first_after(request.seconds)
+    *following, first_in_future = backend.first_after([*request.seconds, now + MAX_SKEW_S])
+    if now and first_in_future and first_in_future in following:
+        raise UndatedError(f"revision {first_in_future} is dated in the future; a clock is or was wrong")
     reached = [min(revision - 1, newest) if revision else newest for revision in following]
-    asked = [revision for revision in {oldest, *request.revisions, *reached} if 0 < revision <= newest]
-    seconds = dict(zip(asked, backend.times(asked), strict=True))
+    undated = undated_in(backend.records(Bucket.META))
+    asked = {oldest, *request.revisions, *reached}
+    dated = [revision for revision in asked if 0 < revision <= newest and not range_of(undated, revision)]
+    seconds = dict(zip(dated, backend.times(dated), strict=True))
 
-    def is_known(revision: int) -> bool:
-        """Whether the time of this revision is known. Revision 1 is the empty store, which needs none."""
-        return revision >= oldest and (revision == 1 or seconds[revision] > 0)
+    def is_known(revision: int, second: int) -> bool:
+        """Whether this was the last revision of that second. Revision 1 is the empty store, which needs no time."""
+        gap = range_of(undated, revision)
+        if revision < oldest or gap is None:
+            return revision >= oldest and (revision == 1 or seconds[revision] > 0)
+        if not gap.is_over(second) and gap.first > max(oldest, 2):
+            raise UndatedError(f"this member does not know when revisions {gap.first} to {gap.last} were reached")
+        return gap.is_over(second)
 
     return TimesResponse(
         seconds=[seconds.get(revision, 0) for revision in request.revisions],
-        revisions=[revision if is_known(revision) else 0 for revision in reached],
+        revisions=[
+            each if is_known(each, second) else 0 for each, second in zip(reached, request.seconds, strict=True)
+        ],
         oldest_revision=oldest,
-        oldest_second=seconds[oldest],
+        oldest_second=seconds.get(oldest, 0),
     )

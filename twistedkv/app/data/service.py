@@ -31,13 +31,14 @@ from twistedkv.server.core.installer import finish_installation
 from twistedkv.server.ids import new_history
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import LoadedState
-from twistedkv.storage.backend import Backend, TimedBackend
+from twistedkv.storage.backend import Backend, Batch, Bucket, TimedBackend
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import encrypted
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.consistency import times_repair
 from twistedkv.storage.mvcc.index import KeyIndex
+from twistedkv.storage.mvcc.undated import UndatedRange, add_range, undated_in
 from twistedkv.storage.volumes import volume_warning
 from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALLocation, WALMissingError
 from twistedkv.storage.wal.directory import WALDirectory
@@ -323,15 +324,18 @@ def _with_fitting_times(backend: Backend, loaded: LoadedState) -> LoadedState:
     repair = times_repair(loaded.meta, backend.last_time())
     if repair is None:
         return loaded
+    if repair.times and repair.first < (dated := repair.times[0].revision):
+        changed = add_range(undated_in(loaded.meta), UndatedRange(repair.first, dated - 1, 0))
+        backend.write(Batch(records={(Bucket.META, key): value for key, value in changed.items()}))
     replace_times(repair.first, repair.times)
     _log.warn(
         "revision_times is from another moment than the other tables: {reason}. The keys are not affected, but the "
-        "revisions from {first} on may be dated too late",
+        "times of revisions from {first} on may be unknown",
         reason=repair.reason,
         first=repair.first,
     )
     last = backend.last_time()
-    return loaded._replace(last_second=last.second if last else 0)
+    return loaded._replace(meta=dict(backend.records(Bucket.META)), last_second=last.second if last else 0)
 
 
 def _log_cache_size(config: Config, index: KeyIndex) -> None:

@@ -73,7 +73,7 @@ class ReceivedEntries:
         # They are applied in memory, so that the database changes in one transaction.
         memory = MemoryBackend()
         memory.write(Batch(records={(Bucket.META, name): value for name, value in marks.items()}))
-        applier = OfflineApplier(memory, load_state(memory, config), times=None)
+        applier = OfflineApplier(memory, load_state(memory, config))
         for entry in self.entries:
             applier.apply(entry)
         applier.flush()

@@ -103,8 +103,6 @@ def _what_follows(restored: RestoredState) -> str:
     """Whether anything may have happened between the restore point and the requested time."""
     if restored.next_ms is None:
         return "The backups end there: either nothing was changed later, or the changes have not arrived."
-    if restored.is_vague:
-        return "The next changes were shipped after a restart, without their exact times; --rev can restore them."
     text = f"The next change is dated {time_text(restored.next_ms)}"
     if restored.next_ms / 1000 > datetime.now(UTC).timestamp() + _MAX_SKEW_S:
         return f"{text}. That is in the future, so a clock is wrong, and the change may be earlier; see --rev."

@@ -23,6 +23,7 @@ from twistedkv.server.etcdfiles.database import EtcdFile
 from twistedkv.server.etcdfiles.saved import OnProgress, revision_of, verify_checksum
 from twistedkv.server.snapshot.load import open_etcd_file
 from twistedkv.storage.backend import RevisionRow, main_of
+from twistedkv.storage.mvcc.undated import range_of
 
 _PAGE_KEYS: Final = 100
 _MAY_END: Final = "the backup ends at {}; if the keys were changed between then and the requested time, it lacks that"
@@ -142,9 +143,11 @@ def _open_verified(opened: ExitStack, path: Path, progress: OnProgress) -> EtcdF
 
 def _find_in_history(file: EtcdFile, target: RestoreTarget, name: str) -> SavedState:
     """The state at the target, if the history in a snapshot has it."""
-    first, last = max(file.compacted, 1), revision_of(file)
+    first, last, undated = max(file.compacted, 1), revision_of(file), file.undated
 
     def state_at(revision: int) -> SavedState:
+        if range_of(undated, revision):
+            return SavedState(revision, None)
         seconds = (time.second for time in file.times(last) if time.revision <= revision)
         return SavedState(revision, max(seconds, default=0) * 1000 or None)
 
@@ -153,11 +156,14 @@ def _find_in_history(file: EtcdFile, target: RestoreTarget, name: str) -> SavedS
         if not first <= revision <= last:
             raise _not_saved(name, target, [state_at(first if revision < first else last)])
         return state_at(revision)
-    if state_at(last).time_ms is None:
+    if not any(file.times(last)):
         raise NotSavedError(f"{name} does not record times, so name a revision", [state_at(last)])
     following = (time.revision for time in file.times(last) if time.second * 1000 > target.time_ms)
     state = state_at(next(following, last + 1) - 1)
-    if state.revision < first or state.time_ms is None:
+    if state.revision >= first and (gap := range_of(undated, state.revision)):
+        if not gap.is_over(target.time_ms // 1000):
+            raise NotSavedError(f"{name} does not know when these changes were made, so name a revision", [state])
+    elif state.revision < first or state.time_ms is None:
         raise _not_saved(name, target, [state_at(max(first, next(file.times(last)).revision))])
     return state._replace(warnings=[_MAY_END.format(state)]) if state.revision == last else state
 
@@ -170,7 +176,5 @@ def _not_saved(name: str, target: RestoreTarget, nearest: Sequence[SavedState]) 
 def _warnings(restored: RestoredState) -> Iterator[str]:
     if restored.requested_ms is not None and restored.next_ms is None:
         yield _MAY_END.format(SavedState(restored.point.revision, restored.point.time_ms))
-    if restored.is_vague:
-        yield "the next changes were saved without their exact times, and may be earlier than the requested time"
     if restored.has_clock_step:
         yield "a member's clock was set back, so the times in the backups may be wrong"

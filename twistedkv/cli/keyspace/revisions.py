@@ -51,7 +51,7 @@ def parse_point(text: str) -> Point:
     return int(text) if is_revision else parse_past_time(text, ", or a revision")
 
 
-async def resolve_point(channel: Channel, point: Point) -> int:
+async def resolve_point(channel: Channel, point: Point, *, serializable: bool = False) -> int:
     """The revision that was current at ``point``.
 
     Raises:
@@ -60,7 +60,7 @@ async def resolve_point(channel: Channel, point: Point) -> int:
     if isinstance(point, int):
         return point
     try:
-        return await revision_at(channel, point)
+        return await revision_at(channel, point, serializable=serializable)
     except NoTimesError:
         raise CommandError(_NO_TIMES) from None
     except TooEarlyError as error:

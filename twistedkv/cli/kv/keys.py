@@ -330,7 +330,8 @@ async def _get(
     from twistedkv.cli.kv.prefixes import find_overlap, warn_of_overlap
 
     if at is not None:
-        request.revision = await resolve_point(channel, parse_past_time(at, "; for a revision, use --rev"))
+        time = parse_past_time(at, "; for a revision, use --rev")
+        request.revision = await resolve_point(channel, time, serializable=request.serializable)
     try:
         warn_of_overlap(await find_overlap(channel, prefix, (request.revision,)))
         return await (_get_stream(channel, request) if stream else channel.unary(methods.RANGE, request))

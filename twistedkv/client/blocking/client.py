@@ -277,6 +277,7 @@ class BlockingClient:
 
         Raises:
             TooEarlyError: the server's history does not go back that far.
+            KVError: the server does not know the times of the revisions around that time.
             NoTimesError: the server does not record times, for example because it is etcd.
         """
         return self._run(lambda kv: kv.revision_at(moment))

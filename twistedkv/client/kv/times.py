@@ -70,9 +70,9 @@ async def known_times(channel: Channel, revisions: Iterable[int]) -> dict[int, d
         return {}
 
 
-async def revision_at(channel: Channel, time: datetime) -> int:
+async def revision_at(channel: Channel, time: datetime, *, serializable: bool = False) -> int:
     """See :meth:`twistedkv.client.client.Client.revision_at`."""
-    response = await ask_times(channel, TimesRequest(seconds=[int(time.timestamp())]))
+    response = await ask_times(channel, TimesRequest(seconds=[int(time.timestamp())], serializable=serializable))
     (revision,) = response.revisions
     if not revision:
         second = response.oldest_second

@@ -131,4 +131,6 @@ async def find_revision(session: ConsoleSession, parameters: Mapping[str, Any]) 
     try:
         return await revision_at(session.channel, time)
     except TooEarlyError as error:
+        if error.oldest is None:  # The revision at that time may be any of those without a time.
+            raise
         return error.revision

@@ -41,6 +41,7 @@ EXTENSIONS: Final = (
     "voter-reports",  # Messages of the type VOTER_REPORT. See twistedkv.server.leadership.
     "early-commits",  # A commit index may depend on the receiver's own sync. See RaftState.connect().
 )
+ENTRY_TIMES: Final = "entry-times"  # See PeerVersion.adds_times.
 FAST_FAILOVER: Final = "fast-failover"  # Followed by "=" and the election timeout in ms. See Replicator.refused().
 INCOMPATIBLE: Final = "incompatible version"
 CLUSTER_ID_MISMATCH: Final = "cluster ID mismatch"
@@ -68,7 +69,7 @@ class PeerIdentity:
     @property
     def extensions(self) -> str:
         """The value of :data:`EXTENSIONS_FIELD`."""
-        return f"{', '.join(EXTENSIONS)}, {FAST_FAILOVER}={self.election_timeout_ms}"
+        return f"{', '.join(EXTENSIONS)}, {ENTRY_TIMES}, {FAST_FAILOVER}={self.election_timeout_ms}"
 
     def fields(self) -> str:
         """The header fields for every request."""
@@ -165,6 +166,7 @@ def sender_version(fields: Mapping[str, str]) -> PeerVersion:
         ignores_hashes=fields.get(HASHES_FIELD.lower()) == "1",
         has_extensions=has_extensions,
         election_timeout_ms=max(timeouts_ms, default=0) if has_extensions else 0,
+        adds_times=ENTRY_TIMES in extensions,
     )
 
 

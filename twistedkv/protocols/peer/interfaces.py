@@ -23,6 +23,7 @@ class PeerVersion(NamedTuple):
     has_extensions: bool = False  # Whether it announces all of twistedkv.protocols.peer.identity.EXTENSIONS.
     # Its election timeout, if it says that its leases are safe when an election precedes that timeout; otherwise 0.
     election_timeout_ms: int = 0
+    adds_times: bool = False  # Whether its proposals have a time; see twistedkv.state.entrytime.
 
 
 class PeerReply(NamedTuple):
@@ -56,6 +57,9 @@ class PeerTransport(Protocol):
 
     def version(self, member_id: int) -> PeerVersion | None:
         """The version that the peer reports; ``None`` while no stream is open."""
+
+    def wall_s(self, member_id: int) -> float | None:
+        """The peer's time of day, continued from its last reading; ``None`` if there is none."""
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send Raft messages, except those of type SNAPSHOT."""

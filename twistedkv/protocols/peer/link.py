@@ -34,6 +34,7 @@ from twistedkv.raft.messages import PROPOSALS, Message, MessageType
 
 PROBE_INTERVAL_S: Final = 4.0  # etcd rafthttp/transport.go, ConnReadTimeout - time.Second
 MAX_REQUESTS: Final = 128  # The limit for concurrent requests to one peer, each of which has its own connection.
+MAX_READING_S: Final = 2.0  # A slower probe does not tell the peer's time to a second.
 CLOCK_DRIFT_WARNING_S: Final = 1.0  # etcd rafthttp/probing_status.go, clock difference
 
 _log = Logger()
@@ -61,6 +62,7 @@ class PeerLink:
         # Sharing the picker makes requests prefer the URL at which the peer has answered.
         self._pool = ConnectionPool(context.dialer, picker)
         self._probe_s = context.reactor.seconds() + PROBE_INTERVAL_S  # The time of the next probe.
+        self.clock_offset_s: float | None = None  # The peer's time of day minus the reactor's time.
 
     @property
     def _has_streams(self) -> bool:
@@ -162,7 +164,11 @@ class PeerLink:
             writer.tick(now_s)
         for reader in self._readers:
             reader.tick(now_s)
-        if now_s >= self._probe_s and not self._prober.busy:
+        if now_s >= self._probe_s:
+            self._probe(now_s)
+
+    def _probe(self, now_s: float) -> None:
+        if not self._prober.busy:
             self._probe_s = now_s + PROBE_INTERVAL_S
             for writer in self._writers.values():
                 self._context.observer.sent_packets(self._member_id, *writer.packets.take())
@@ -227,6 +233,7 @@ class PeerLink:
     def _mark_active(self) -> None:
         if self.active_since_s is None:
             self.active_since_s = self._context.reactor.seconds()
+            self._probe(self.active_since_s)  # The first proposals need the peer's clock.
 
     def _probed(self, reply: PeerReply, asked_s: float) -> None:
         now_s = self._context.reactor.seconds()
@@ -236,6 +243,8 @@ class PeerLink:
         except ValueError, KeyError, TypeError:
             _log.warn("{member:x} sent an invalid response to a probe", member=self._member_id)
             return
+        if rtt_s <= MAX_READING_S:
+            self.clock_offset_s = theirs_s + rtt_s / 2 - now_s
         drift_s = theirs_s - (self._context.wall_s() - rtt_s / 2)
         if abs(drift_s) >= CLOCK_DRIFT_WARNING_S:
             _log.warn("the clock of {member:x} is off by {drift:+.1f} s", member=self._member_id, drift=drift_s)

@@ -179,6 +179,10 @@ class Peers:
         link = self.links.get(member_id)
         return None if link is None else link.version
 
+    def wall_s(self, member_id: int) -> float | None:
+        link = self.links.get(member_id)
+        return None if link is None or link.clock_offset_s is None else self._reactor.seconds() + link.clock_offset_s
+
     def send(self, messages: Sequence[Message]) -> None:
         """Send Raft messages, except those of type SNAPSHOT. All messages for one stream are written together.
 

@@ -90,12 +90,12 @@ class ShippingBacklog:
         """Set the time at which later batches begin to wait. This saves reading the clock for each batch."""
         self._now_s = now_s
 
-    def add(self, entries: Sequence[Entry], time_ms: int, is_exact: bool, revision: int) -> None:
+    def add(self, entries: Sequence[Entry], time_ms: int, is_exact: bool, revision: int, term: int) -> None:
         """Add the newest batch; see :class:`AppliedBatch`. Called after each applied batch, so this has to be quick."""
         size_bytes = BATCH_BYTES + ENTRY_BYTES * len(entries)
         for entry in entries:  # This inlines _size_of(), to save the cost of its calls.
             size_bytes += len(entry.data)
-        self._batches.append(WaitingBatch(entries, time_ms, is_exact, revision, size_bytes, self._now_s))
+        self._batches.append(WaitingBatch(entries, time_ms, is_exact, revision, term, size_bytes, self._now_s))
         self.size_bytes += size_bytes
         if self.size_bytes > self._max_bytes:
             self._drop_oldest()

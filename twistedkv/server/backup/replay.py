@@ -7,7 +7,7 @@ the results of entries depend on those. The outcome is an ordinary snapshot, whi
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -26,7 +26,6 @@ from twistedkv.server.backup.windows import RestorePoint, RestoreTarget
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotCorruptError
 from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.etcdfiles.writer import StateCopy
-from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.snapshot.load import load_state, open_etcd_file
 from twistedkv.server.snapshot.memberdata import observed
 from twistedkv.server.snapshot.offline import OfflineApplier
@@ -51,7 +50,6 @@ class RestoredState(NamedTuple):
     point: RestorePoint  # The time of this point is that of the last change, or of the snapshot.
     requested_ms: int | None  # The target, if that was a time.
     next_ms: int | None  # This field and the following ones are as in RestorePlan.
-    is_vague: bool
     has_clock_step: bool
     others: tuple[SeriesHistory, ...]
 
@@ -119,7 +117,6 @@ def _restored(plan: RestorePlan, target: RestoreTarget, reached: RestorePoint) -
         point=reached if plan.time_ms is None else reached._replace(time_ms=plan.time_ms),
         requested_ms=target.time_ms,
         next_ms=plan.next_ms,
-        is_vague=plan.is_vague,
         has_clock_step=plan.has_clock_step,
         others=plan.others,
     )
@@ -170,18 +167,15 @@ class _Replay:
     """Applies entries to a database up to a position, as the apply queue of a member does, but without pauses."""
 
     def __init__(self, backend: Backend, config: Config, start: RestorePoint, target: RestoreTarget) -> None:
-        loaded = load_state(backend, config)
         self._target = target
-        self._clock = _ReplayedClock(start.time_ms)
-        times = TimeRecorder(self._clock.wall_s)
-        times.begin(loaded.store.revision, loaded.last_second)
-        self._offline = OfflineApplier(backend, loaded, times)
+        self._time_ms = start.time_ms
+        self._offline = OfflineApplier(backend, load_state(backend, config))
         self._applier = self._offline.applier
 
     @property
     def point(self) -> RestorePoint:
         """The restore point that was reached."""
-        return RestorePoint(self._applier.applied_index, self._applier.store.revision, self._clock.time_ms)
+        return RestorePoint(self._applier.applied_index, self._applier.store.revision, self._time_ms)
 
     def apply(self, segment: LogSegment, changes: Iterator[LoggedEntry]) -> None:
         """Apply the new entries of a segment, up to the target.
@@ -200,8 +194,8 @@ class _Replay:
                 return
             if entry.index != applier.applied_index + 1:  # Applying the entry would give a state that never existed.
                 raise ValueError(f"its entry {entry.index} does not follow the entry {applier.applied_index}")
-            self._clock.time_ms = change.time_ms
-            self._offline.apply(entry)
+            self._time_ms = change.time_ms
+            self._offline.apply(entry, change.time_ms // 1000, change.is_exact)
         if store.revision != segment.revision:
             raise ValueError(
                 f"it leads to revision {store.revision}, not {segment.revision}; it is from another history"
@@ -210,16 +204,6 @@ class _Replay:
     def flush(self) -> None:
         """Write all changes to the database."""
         self._offline.flush()
-
-
-@dataclass(slots=True)
-class _ReplayedClock:
-    """A clock at the time of the last change. Separate from _Replay, so that no cycle keeps the keys in memory."""
-
-    time_ms: int
-
-    def wall_s(self) -> float:
-        return self.time_ms / 1000
 
 
 def cluster_of(file: EtcdFile) -> ClusterPart:

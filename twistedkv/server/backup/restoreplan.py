@@ -5,7 +5,7 @@ been wrong. So a time is first translated to an index, and that fails if the clo
 """
 
 from collections.abc import Iterator
-from itertools import groupby
+from itertools import groupby, takewhile
 from typing import Final, NamedTuple
 
 from twistedkv.server.backup.archive import BackupArchive
@@ -21,6 +21,7 @@ from twistedkv.server.backup.windows import (
     recovery_windows,
     time_text,
 )
+from twistedkv.state.entrytime import second_in
 
 SKEW_MS: Final = 1000  # Times that go back by no more than this are a normal difference between the members' clocks.
 # This is far more than the time between the first and the last entry of a usual segment.
@@ -110,8 +111,6 @@ class RestorePlan(NamedTuple):
     target: RestoreTarget  # This is never a time, because times are translated to positions.
     time_ms: int | None  # The time of the restored state, or None if only the replay can tell.
     next_ms: int | None = None  # The time of the next change, if a time was requested and the backups have a next one.
-    # Whether the next changes have no exact time, and may have been made before the requested time.
-    is_vague: bool = False
     has_clock_step: bool = False  # Whether a time was requested, and the times of the series go back somewhere.
     others: tuple[SeriesHistory, ...] = ()  # The other series in the backup store.
 
@@ -284,6 +283,7 @@ class _Mark(NamedTuple):
     last: int  # The index, as in RestorePoint.
     time_ms: int  # The cluster had reached the position by this time.
     earliest_ms: int  # The cluster did not leave the position before this time. It is 0 if that is unknown.
+    may_change: bool = True  # This is false for an empty entry.
 
     @property
     def target(self) -> RestoreTarget:
@@ -311,11 +311,15 @@ def _plan_for_time(archive: BackupArchive, history: SeriesHistory, time_ms: int)
         raise AmbiguousError(reason, [_candidate_of(mark, _following(marks, mark)) for mark in restorable])
 
     (mark,) = fitting
+    later = (each for each in marks if each.window is mark.window and each.last > mark.last)
+    if unsure := [each for each in takewhile(lambda each: each.earliest_ms <= time_ms, later) if each.may_change]:
+        reason = f"the backups in {location} do not tell whether some changes were made before {time_text(time_ms)}"
+        raise AmbiguousError(reason, [_candidate_of(each, _following(marks, each)) for each in (mark, unsure[-1])])
     seen_ms = [taken_ms for taken_ms in _snapshot_times(mark) if taken_ms <= time_ms]
     plan = _plan(mark.window, mark.target, time_ms=max([mark.time_ms, *seen_ms]))
     following = _following(marks, mark)
     if following is not None:
-        plan = plan._replace(next_ms=following.time_ms, is_vague=not following.earliest_ms)
+        plan = plan._replace(next_ms=following.time_ms)
     return plan._replace(has_clock_step=len(runs) > 1)
 
 
@@ -356,8 +360,10 @@ def _end_of(window: RecoveryWindow, segment: LogSegment) -> _Mark:
 
 def _marks_in(archive: BackupArchive, window: RecoveryWindow, segment: LogSegment, after: int) -> Iterator[_Mark]:
     for change in read_segment(archive, window.series, segment).changes:
-        if change.entry.index > after:
-            yield _Mark(window, change.entry.index, change.time_ms, change.time_ms if change.is_exact else 0)
+        entry, time_ms = change.entry, change.time_ms
+        if entry.index > after:
+            earliest_ms = time_ms if change.is_exact else min(second_in(entry.data) * 1000, time_ms)
+            yield _Mark(window, entry.index, time_ms, earliest_ms, may_change=bool(entry.data))
 
 
 def _steps_back(earlier_ms: int, later_ms: int) -> bool:

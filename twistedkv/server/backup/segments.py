@@ -25,6 +25,7 @@ from twistedkv.raft.messages import Entry, EntryType
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import BEFORE_BASES, LogSegment, SeriesLink, folder_of
 from twistedkv.server.backup.store import PART_BYTES, BackupError, DamagedBackupError
+from twistedkv.state.entrytime import second_in
 from twistedkv.state.v2.requests import decode_entry
 
 _FORMAT: Final = 1
@@ -40,8 +41,9 @@ class AppliedBatch:
 
     entries: Sequence[Entry]  # There is at least one entry.
     time_ms: int  # In milliseconds since 1970.
-    is_exact: bool  # If this is false, the entries were applied at time_ms or at any time before.
+    is_exact: bool  # If this is false, the entries were committed at time_ms or at any time before.
     revision: int  # The revision after the entries.
+    term: int  # The member's term when it applied them.
 
     @property
     def first(self) -> int:
@@ -141,10 +143,17 @@ def write_link(archive: BackupArchive, series: str, link: SeriesLink) -> None:
 def _encoded(head: str, batches: Sequence[AppliedBatch]) -> Iterator[bytes]:
     records = [head.encode() + b"\n"]
     contents = []
+    reached_ms = 0  # The last exact time.
     for batch in batches:
-        stored_time = batch.time_ms if batch.is_exact else -batch.time_ms
         for entry in batch.entries:
             data = entry.data
+            if batch.is_exact:
+                stored_time = reached_ms = batch.time_ms
+            # An entry of an earlier term may have been committed long after it was proposed.
+            elif entry.term == batch.term and (second := second_in(data)):
+                stored_time = reached_ms = min(max(second * 1000 + 999, reached_ms), batch.time_ms)
+            else:
+                stored_time = -batch.time_ms
             if _LOGIN_TAG in data:  # This test saves decoding nearly all entries.
                 data = _without_token(entry)
             records.append(_RECORD.pack(stored_time, entry.term, entry.type, len(data)))

@@ -32,8 +32,7 @@ from twistedkv.server.backup.store import BackupError
 from twistedkv.server.backup.windows import covering
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.metrics.primitives import single
-from twistedkv.server.parts import ClusterParts
-from twistedkv.server.persistence.timerecorder import TimeRecorder
+from twistedkv.server.parts import ClusterParts, WALAtStart
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import Applier
 
@@ -56,6 +55,7 @@ class LogShipper(PeriodicTask, Collector):
     Args:
         worker: a thread for this task only, which the task starts and stops. It may hang.
         options: see :func:`twistedkv.server.backup.segments.options_of`.
+        is_prompt: see :meth:`twistedkv.server.clusterclock.ClusterClock.is_prompt`.
         observe_batches: see :meth:`twistedkv.server.core.events.MemberEvents.observe_batches`.
         begin_series: gives the cluster a new series.
         check_snapshot: called if the changes that were shipped may have no snapshot to start from.
@@ -71,7 +71,9 @@ class LogShipper(PeriodicTask, Collector):
     cluster: ClusterParts
     node: RaftNode
     reads: ReadIndexQueue
-    times: TimeRecorder
+    wall_s: Callable[[], float]
+    wal_at_start: WALAtStart
+    is_prompt: Callable[[], bool]
     clock: IReactorTime
     observe_batches: Callable[[Callable[[], None]], Callable[[], None]]
     begin_series: Callable[[], Awaitable[None]]
@@ -150,22 +152,23 @@ class LogShipper(PeriodicTask, Collector):
         last = self.applier.applied_index
         if first <= last <= log.last_index:
             self._noted = last
-            time_s, is_replayed = self.times.time_of(last)
-            if is_replayed and not self._was_committed(last):
-                time_s = self.times.wall_s()
-            is_exact = not (is_late or is_replayed)
-            self.backlog.add(log.slice(first, last), int(time_s * 1000), is_exact, self.applier.store.revision)
+            is_exact = not is_late and self.is_prompt()
+            time_s = self.wall_s() if is_exact else self._committed_by_s(last)
+            revision = self.applier.store.revision
+            self.backlog.add(log.slice(first, last), int(time_s * 1000), is_exact, revision, self.node.term)
             if self.backlog.size_bytes > self._due_bytes:  # By the next check, a burst could have filled the backlog.
                 self.check_now()
 
-    def _was_committed(self, index: int) -> bool:
-        """Whether an entry is known to have been committed when the last process wrote the WAL for the last time.
+    def _committed_by_s(self, index: int) -> float:
+        """A time by which an entry was committed: the last write of the previous process if possible, otherwise now.
 
-        Otherwise it may have been committed much later, or have replaced another entry. With the time of the WAL, it
-        would then be restored for points in time at which it had not happened yet.
+        An entry above that process's commit index may have been committed much later, or have replaced another entry.
+        Only a sole voter commits by writing. It applies the first entry of its new term together with the others.
         """
-        voters = [member for member in self.cluster.membership.members.values() if not member.is_learner]
-        return index <= self.times.wal_commit or [voter.id for voter in voters] == [self.cluster.member_id]
+        wal, now_s = self.wal_at_start, self.wall_s()
+        is_sole_voter = [voter.id for voter in self.cluster.membership.voters()] == [self.cluster.member_id]
+        committed = wal.last_index + 1 if is_sole_voter else wal.commit
+        return min(now_s, wal.written_s) if wal.written_s and index <= committed else now_s
 
     def _is_due(self) -> bool:
         """Whether this member should write a segment now."""

@@ -257,6 +257,9 @@ class ApplyQueue:
                 applier.applied_index, applier.applied_term = entry.index, entry.term
                 return self._apply_v2(decoded.ID, decoded, labels)
             request_id, request, labels = decoded.header.ID, decoded, _labels_of(decoded)
+        times = self.database.times
+        if not entry.data.endswith(times.endings):
+            times.enter(entry.data)
         # Set before the waiter is answered: an answer may cause a flush, whose batch records the applied index.
         before = applier.applied_index, applier.applied_term
         applier.applied_index, applier.applied_term = entry.index, entry.term

@@ -107,7 +107,7 @@ class SnapshotInstaller:
         if self._stopped:
             return
         take(loaded)
-        self.database.restored(loaded.last_second)
+        self.database.restored(loaded)
         self.sweeper.restored(loaded.compaction_done)
         if len(self.apply_queue.applier.quotas):
             # If the snapshot is from etcd, the quotas are only in memory now, and no entry would bring them back.

@@ -80,6 +80,7 @@ class ProposalQueue:
         wake: makes the drive loop call :meth:`propose_pending` soon.
         v2_refusal: returns the error for v2 requests if the cluster cannot take them now, otherwise None.
         can_bind: returns whether proposals to the current leader can be bound to its term.
+        time_field: returns the end of a new entry; see :mod:`twistedkv.state.entrytime`.
     """
 
     node: RaftNode
@@ -96,6 +97,7 @@ class ProposalQueue:
     wake: Callable[[], None]
     v2_refusal: Callable[[], KVError | None]
     can_bind: Callable[[], bool]
+    time_field: Callable[[], bytes]
 
     def __post_init__(self) -> None:
         self._has_v2 = False  # Whether _pending contains v2 requests.
@@ -136,8 +138,9 @@ class ProposalQueue:
         request_id = self._admit(waiter, leading)
         if request_id:
             number = varint_of_id(request_id)
-            header = _HEADER_STARTS[len(number)] + number
-            self._enqueue(request_id, body + header, self.limit_bytes, waiter, leading, decoded)
+            time = self.time_field()  # It does not count against the limit, which is then the same as in etcd.
+            data = b"".join((body, _HEADER_STARTS[len(number)], number, time))
+            self._enqueue(request_id, data, self.limit_bytes + len(time), waiter, leading, decoded)
 
     def add_v2(
         self, fields: bytes, waiter: Waiter[Any], *, leading: bool = False, decoded: ValueSet | None = None

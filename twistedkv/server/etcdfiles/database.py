@@ -49,6 +49,7 @@ from twistedkv.storage.backend import (
 )
 from twistedkv.storage.mvcc.encoding import REVISION
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION
+from twistedkv.storage.mvcc.undated import UndatedRange, undated_in, undated_records
 
 BATCH_ROWS: Final = 2_048  # This is a multiple of the rows in one SQL statement.
 BATCH_BYTES: Final = 4 << 20  # A batch ends at either limit.
@@ -84,6 +85,7 @@ OWN: Final = "twistedkv"
 - ``checked``: empty; says that the writer has found all rows consistent. Only in a snapshot for a member.
 - ``version``: the cluster version, if the bucket ``cluster`` lacks it for the sake of etcd 3.5. Only in a backup.
 - ``v2_index``: the index of the v2 store, in 8 bytes. Only in a backup.
+- ``undated/…``: see :mod:`twistedkv.storage.mvcc.undated`.
 """
 V2_NODES: Final = "twistedkv_v2"
 """Only in a backup: the records of ``Bucket.DIRECTORY``, except the cluster's own nodes."""
@@ -233,13 +235,16 @@ class EtcdFile:
         times = self.times(max(main_of(last), compacted, 1))
         while some := list(islice(times, BATCH_ROWS)):
             yield Batch(times=some)
+        undated = self.undated
         if bump_revision:
             compacted = main_of(last) + bump_revision
+            undated = [each._replace(last=compacted) if each.last >= main_of(last) else each for each in undated]
             if compacted > MAX_MAIN:
                 raise SnapshotCorruptError(f"revision {compacted} would be too high; the highest is {MAX_MAIN}")
             last = pack(compacted)
             batch.rows.append(_without_key(last))
-        for name, text in {**meta_records(cluster, main_of(last), compacted, self.compaction_done), **marks}.items():
+        meta = meta_records(cluster, main_of(last), compacted, self.compaction_done)
+        for name, text in {**meta, **undated_records(undated), **marks}.items():
             batch.records[Bucket.META, name] = text
         if self.series and META_SERIES not in marks:  # The data goes to a new series.
             batch.records[Bucket.META, META_PARENT + self.series.encode()] = b"%d" % self.index
@@ -267,6 +272,11 @@ class EtcdFile:
                 yield time
             elif time.second != last:
                 return
+
+    @property
+    def undated(self) -> list[UndatedRange]:
+        """The revisions to which :meth:`times` do not apply."""
+        return undated_in(self._own())
 
     def items(self, name: str) -> Iterator[tuple[bytes, bytes]]:
         """The pairs of :meth:`leaves`, one by one."""

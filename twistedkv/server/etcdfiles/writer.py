@@ -43,6 +43,7 @@ from twistedkv.storage.backend import SUB_BITS, Backend, BackendError, Bucket, T
 from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.mvcc.encoding import REVISION, encode_columns, revision_keys
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION
+from twistedkv.storage.mvcc.undated import undated_in, undated_records
 from twistedkv.storage.paging import RowColumns, scan_columns
 from twistedkv.storage.volumes import space_text
 
@@ -125,6 +126,7 @@ class StateCopy:
         records[Bucket.AUTH].setdefault(_AUTH_REVISION, _FIRST_AUTH_REVISION)
         marks = _etcd_meta(meta, self.meta)
         own = {b"place": marks[b"consistent_index"] + marks[b"term"], b"series": meta.get(META_SERIES, b"")}
+        own |= undated_records(undated_in(meta))
         if (major_minor(version) or (0, 0)) >= _STORAGE_VERSION_SINCE:
             if self._for_member:
                 marks[b"storageVersion"] = version.encode()

@@ -17,12 +17,13 @@ from twisted.python.failure import Failure
 
 from twistedkv.config.memory import UNLIMITED, MemoryLimit
 from twistedkv.errors import MustStopError, NoDatabaseError
+from twistedkv.server.clusterclock import ClusterClock
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.sweeper import CompactionSweeper
 from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.persistence.writebehind import WriteBehind
-from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, Applier
+from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, Applier, LoadedState
 from twistedkv.state.v2.records import count_changes, record_changes
 from twistedkv.storage.backend import (
     BACKLOG_BYTES,
@@ -151,14 +152,14 @@ class MemberDatabase:
 
     def changed(self) -> None:
         """Schedule a write if the store has changed. Called after each applied batch."""
+        if not self._replacing:
+            self.times.record()
         batch, v2_records = self._store.batch, count_changes(self._v2)
         if batch or v2_records:
             rows = self._store.batch_rows + len(batch.records) + v2_records
             size = self._store.batch_bytes + self._v2.hub.history.fresh_bytes
             new_rows, new_bytes = rows - self._reported_rows, size - self._reported_bytes
             self._reported_rows, self._reported_bytes = rows, size
-            if new_rows > 0:
-                self.times.record(self._store.revision, self.applier.applied_index)
             self._write_behind.dirty(new_rows, new_bytes)  # This comes last, because it may take the batch.
 
     def record_applied(self) -> None:
@@ -262,15 +263,11 @@ class MemberDatabase:
         self._replacing = True
         return self.run(function, *arguments)
 
-    def restored(self, last_second: int) -> None:
-        """Resume writing, after both the database and the store were replaced.
-
-        Args:
-            last_second: see :meth:`TimeRecorder.begin`.
-        """
+    def restored(self, loaded: LoadedState) -> None:
+        """Resume writing, after both the database and the store were replaced by this state."""
         self._replacing = False
         self._before_write = self._after_write = self._store.revision
-        self.times.begin(self._store.revision, last_second)
+        self.times.begin(loaded)
         self._reported_rows = self._reported_bytes = 0
 
     async def stop(self) -> None:
@@ -343,6 +340,7 @@ class MemberDatabase:
     def _take_batch(self) -> Batch:
         if self._replacing:
             return Batch()
+        self.times.record()  # Some changes may not have been reported yet, because a reply has caused this write.
         record_changes(self._v2, self._store.record)
         if self._store.batch:
             self.record_applied()
@@ -351,8 +349,6 @@ class MemberDatabase:
         batch = self._store.take_batch()
         if batch:
             batch.records[Bucket.META, META_LIVE] = b"%d %d" % (self._store.revision, self._store.index.revision_sum)
-        # Some changes may not have been reported yet, because a reply to an entry has caused this write.
-        self.times.record(self._store.revision, self.applier.applied_index)
         batch.times = self.times.take()
         add_marks(batch, is_encrypted=self.keyring is not None)
         if batch and self._must_drop_last_value:
@@ -369,6 +365,7 @@ class MemberState:
     database: MemberDatabase
     sweeper: CompactionSweeper
     wall_s: Callable[[], float]  # The time of day in seconds since 1970.
+    cluster_clock: ClusterClock
 
     def is_in_maintenance(self) -> bool:
         """Whether a snapshot, a backup, a compaction or a defragmentation is in progress."""

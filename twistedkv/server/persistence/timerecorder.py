@@ -1,71 +1,92 @@
-"""Records when the store's revisions were reached, to the second.
-
-Each member records its own time, so members need not agree on it.
-"""
+"""Records when the store's revisions were reached, to the second. DESIGN.md explains the rules."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
-from twistedkv.storage.backend import RevisionTime
+from twistedkv.server.clusterclock import MAX_SKEW_S
+from twistedkv.state.apply import LoadedState
+from twistedkv.state.entrytime import second_in, time_field
+from twistedkv.storage.backend import Bucket, RevisionTime
+from twistedkv.storage.mvcc.store import Store
+from twistedkv.storage.mvcc.undated import UndatedRange, add_range, undated_in
 
 
+@dataclass(eq=False)
 class TimeRecorder:
     """Creates a :class:`~twistedkv.storage.backend.RevisionTime` for each second in which the store changes.
 
-    Seconds never decrease. While the clock is behind the last one, for example because it was set back, all changes
-    count as made in that second, unless :mod:`twistedkv.server.tasks.revisiontimes` corrects it.
-
-    After a crash, changes are replayed from the WAL, which does not say when they were made. They count as made when
-    the WAL was last written: at most that late, and usually within the second before the crash.
+    A revision has the time in its log entry. Without one, it has the current time if the entry is applied promptly, and
+    is otherwise undated. Seconds never decrease. For example, after a revision at 12:00:30, an entry from 12:00:29
+    counts as 12:00:30, because it has only been overtaken. One from 11:00:00 is undated, because a clock was wrong.
 
     Args:
-        wall_s: the time of day in seconds since 1970.
-        wal_end: index of the last entry that was in the WAL when the member started.
-        wal_written_s: when the WAL was last written; 0 if unknown.
-        wal_commit: the commit index in the WAL when the member started.
+        now: returns the current second since 1970; 0 if it is unknown.
+        is_prompt: returns whether an entry that is applied now was committed just before.
+
+    Attributes:
+        endings: entries that end with one of these have the current time, and need no call of :meth:`enter`.
     """
 
-    def __init__(
-        self, wall_s: Callable[[], float], wal_end: int = 0, wal_written_s: float = 0.0, wal_commit: int = 0
-    ) -> None:
-        self.wall_s = wall_s
-        self.wal_commit = wal_commit
-        self._wal_end = wal_end
-        self._wal_written_s = wal_written_s
-        self._revision = 1  # Times are recorded up to this revision. Revision 1 is that of the empty store.
+    store: Store
+    now: Callable[[], int]
+    is_prompt: Callable[[], bool]
+
+    def __post_init__(self) -> None:
+        self.endings: tuple[bytes, ...] = ()
         self.last_second = 0  # The last second in which the store changed.
         self.beginnings = 0  # The number of calls of begin().
+        self._second = 0  # The time in the current entry.
+        self._revision = 1  # Times are recorded up to this revision. Revision 1 is that of the empty store.
         self._times: list[RevisionTime] = []
+        self._undated: list[UndatedRange] = []
 
-    def begin(self, revision: int, last_second: int) -> None:
-        """Start with another state, as loaded from the database.
-
-        Args:
-            last_second: the last second in which the store changed; 0 if no times are known. Then the last revision
-                counts as reached now, so that there is a time from which on the history can be read.
-        """
-        self._revision = revision if last_second else max(revision - 1, 1)
-        self.last_second = last_second
+    def begin(self, loaded: LoadedState) -> None:
+        """Start with the state that the store has just taken over."""
+        self._revision, self.last_second = self.store.revision, loaded.last_second
+        self._times, self._undated = [], undated_in(loaded.meta)
         self.beginnings += 1
-        self._times = []
+        covered = self._undated[-1].last if self._undated else 1
+        if not self.last_second and covered < self._revision:  # The data is from etcd, for example.
+            self.mark_undated(covered + 1)
 
-    def record(self, revision: int, applied_index: int) -> None:
-        """Record that the store has reached ``revision``. Called after each batch of applied entries."""
-        if revision <= self._revision:
+    def enter(self, data: bytes) -> None:
+        """Announce the entry that is applied next."""
+        second = second_in(data)
+        if second != self._second:
+            self.record()
+            self._second, self.endings = second, (time_field(second),) if second else ()
+
+    def record(self) -> None:
+        """Date the revisions since the last call. Called after each batch of applied entries."""
+        first = self._revision + 1
+        if self.store.revision < first:
             return
-        now_s, _ = self.time_of(applied_index)
-        if int(now_s) > self.last_second:
-            self.last_second = int(now_s)
-            self._times.append(RevisionTime(self._revision + 1, self.last_second))
-        self._revision = revision
+        self._revision = self.store.revision
+        second = self._second or (self.now() if self.is_prompt() else 0)
+        if second > self.last_second:
+            self.last_second = second
+            self._times.append(RevisionTime(first, second))
+        elif not second or second < self.last_second - MAX_SKEW_S:
+            self.mark_undated(first)
 
-    def time_of(self, applied_index: int) -> tuple[float, bool]:
-        """When an entry that was just applied counts as made, and whether it was replayed from the WAL."""
-        # The first entry of a new term, which follows the replayed ones, is applied together with them.
-        if self._wal_written_s and applied_index <= self._wal_end + 1:
-            return min(self.wall_s(), self._wal_written_s), True
-        return self.wall_s(), False
+    def mark_undated(self, first: int) -> None:
+        """Record that the times of the revisions from ``first`` on are unknown."""
+        self._add(UndatedRange(first, self._revision, self._plausible_now()))
+
+    def bound_undated(self) -> None:
+        """Record that the last undated revisions were reached by now, if the time was unknown so far."""
+        if self._undated and not self._undated[-1].reached_by and (now := self._plausible_now()):
+            self._add(self._undated[-1]._replace(reached_by=now))
 
     def take(self) -> list[RevisionTime]:
         """Return the times since the last call."""
         times, self._times = self._times, []
         return times
+
+    def _plausible_now(self) -> int:
+        now = self.now()
+        return now if now >= self.last_second else 0
+
+    def _add(self, undated: UndatedRange) -> None:
+        for key, value in add_range(self._undated, undated).items():
+            self.store.record(Bucket.META, key, value)

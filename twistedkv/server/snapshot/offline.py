@@ -25,22 +25,28 @@ class OfflineApplier:
 
     Args:
         loaded: the state in ``backend``.
-        times: records when revisions were reached, if that is known.
     """
 
-    def __init__(self, backend: Backend, loaded: LoadedState, times: TimeRecorder | None) -> None:
+    def __init__(self, backend: Backend, loaded: LoadedState) -> None:
         self.applier = Applier.of(loaded)
         self._backend = backend
-        self._times = times
+        self._times = TimeRecorder(loaded.store, now=lambda: 0, is_prompt=lambda: False)
+        self._times.begin(loaded)
 
-    def apply(self, entry: Entry) -> None:
-        """Apply the next entry."""
-        applier = self.applier
+    def apply(self, entry: Entry, second: int = 0, is_exact: bool = False) -> None:
+        """Apply the next entry.
+
+        Args:
+            second: when a member has applied it; 0 if that is unknown.
+            is_exact: whether the member has applied it promptly.
+        """
+        applier, times = self.applier, self._times
+        times.now, times.is_prompt = lambda: second, lambda: is_exact
+        times.enter(entry.data)
         applier.applied_index, applier.applied_term = entry.index, entry.term
         with suppress(KVError, V2Error):  # The members have refused such an entry, too.
             self._carry_out(entry)
-        if self._times is not None:
-            self._times.record(applier.store.revision, entry.index)
+        times.record()
         if applier.store.batch_bytes + applier.v2.hub.history.fresh_bytes > _BATCH_BYTES:
             self.flush()
 
@@ -51,8 +57,7 @@ class OfflineApplier:
         store.record(Bucket.META, META_APPLIED_INDEX, b"%d" % applier.applied_index)
         store.record(Bucket.META, META_APPLIED_TERM, b"%d" % applier.applied_term)
         batch = store.take_batch()
-        if self._times is not None:
-            batch.times = self._times.take()
+        batch.times = self._times.take()
         self._backend.write(batch)
         store.trash.clear()
         store.index.evict()

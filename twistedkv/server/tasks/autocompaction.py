@@ -77,7 +77,7 @@ class PeriodicCompaction(AutoCompaction):
         self._kept = max(1, round(self.retention / self._interval_s))
         self._samples: deque[int] = deque(maxlen=self._kept + 1)
         self._until_next = 0  # The number of samples to take before the next compaction.
-        self._started_s = self.database.times.wall_s() if self.database is not None else 0.0
+        self._started_s = self.database.times.now() if self.database is not None else 0
 
     def startService(self) -> None:
         """Start the task, and take the first sample now."""

@@ -31,7 +31,7 @@ from twistedkv.server.tasks.corruption import HASHKV_PATH, CompactionHashCheck, 
 from twistedkv.server.tasks.encryption import COMMAND_S, FILE_S, KeyChanger
 from twistedkv.server.tasks.memory import MemoryCheck
 from twistedkv.server.tasks.publish import publish
-from twistedkv.server.tasks.revisiontimes import TimeCorrection
+from twistedkv.server.tasks.revisiontimes import PromptnessCheck, TimeCorrection
 from twistedkv.server.tasks.scrub import DatabaseScrubber
 from twistedkv.server.tasks.thresholdcompaction import ThresholdCompaction
 from twistedkv.server.tasks.v2expiry import V2Expiry
@@ -107,6 +107,7 @@ class BackgroundTasks(MultiService):
         self._add("v2-expiry", expiry)
         self._add("recent-latency", PeriodicCall(clock, MARK_S, member.host.metrics.mark))
         self._add("scrub", DatabaseScrubber(state.database, clock))
+        self._add("promptness", PromptnessCheck(state.cluster_clock, reads, partial(_dates_entries, member), clock))
         self._add("time-correction", TimeCorrection(state.database, clock))
         self._add("memory", MemoryCheck(member))
         retention = config.auto_compaction_retention
@@ -199,6 +200,13 @@ def _auto_backup(member: Member, store: BackupStore, worker: StorageWorker) -> A
     )
 
 
+def _dates_entries(member: Member) -> bool:
+    """Whether this member has to date entries itself: those of members that add no time, or all for its backups."""
+    cluster, known = member.cluster, member.cluster.release.others.known()
+    others = cluster.membership.members.keys() - {cluster.member_id}
+    return bool(member.config.backup_dir) or not all(each in known and known[each].adds_times for each in others)
+
+
 def _shipper(
     member: Member, store: BackupStore, worker: StorageWorker, check_snapshot: Callable[[], None]
 ) -> LogShipper:
@@ -211,7 +219,9 @@ def _shipper(
         cluster=member.cluster,
         node=member.wal.node,
         reads=requests.reads,
-        times=state.database.times,
+        wall_s=state.wall_s,
+        wal_at_start=member.wal.at_start,
+        is_prompt=state.cluster_clock.is_prompt,
         clock=member.reactor,
         observe_batches=member.events.observe_batches,
         begin_series=partial(propose_level, state.applier, requests.proposer, random=random, new_series=True),

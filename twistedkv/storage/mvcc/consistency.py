@@ -38,7 +38,10 @@ class MixedStateError(DamagedError):
 
 
 class TimesRepair(NamedTuple):
-    """How to make the times fit the other tables: the arguments of ``Capabilities.replace_times``, and the reason."""
+    """How to make the times fit the other tables: the arguments of ``Capabilities.replace_times``, and the reason.
+
+    The revisions from ``first`` up to these times become undated.
+    """
 
     first: int
     times: list[RevisionTime]
@@ -114,9 +117,9 @@ def times_repair(meta: Meta, last: RevisionTime | None) -> TimesRepair | None:
     mark = _read_mark(meta, META_LAST_TIME)
     if mark is None or last.revision >= mark.revision or last.second >= mark.number:
         return None
-    # As after a crash, the changes count as made at the latest possible time.
-    latest = RevisionTime(last.revision + 1, mark.number)
-    return TimesRepair(latest.revision, [latest], f"the times after revision {last.revision} are missing")
+    return TimesRepair(
+        last.revision + 1, [RevisionTime(*mark)], f"the times after revision {last.revision} are missing"
+    )
 
 
 def _read_mark(meta: Meta, name: bytes) -> _Mark | None:

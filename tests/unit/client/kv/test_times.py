@@ -9,7 +9,7 @@ from twistedkv.client.kv.times import NoTimesError, TooEarlyError
 from twistedkv.pb.history_pb2 import TimesRequest
 from twistedkv.pb.methods import TIMES
 from twistedkv.protocols.rpc import Call, ServerMethod
-from twistedkv.storage.backend import RevisionTime
+from twistedkv.storage.backend import Batch, RevisionTime
 
 NOON = datetime(2026, 12, 17, 12, tzinfo=UTC)
 
@@ -26,15 +26,15 @@ class HistoryTests(MemoryClusterCase):
         store = self.member.store
         for moment in moments:
             revision = self.run_now(self.kv.put("k", str(moment)))
-            batch = store.take_batch()
-            batch.times = [RevisionTime(revision, int(moment.timestamp()))]
-            self.member.backend.write(batch)
+            self.member.backend.write(
+                Batch(store.take_batch().rows, times=[RevisionTime(revision, int(moment.timestamp()))])
+            )
 
     def answer(self, call: Call) -> None:
         store = self.member.store
         request = TimesRequest.FromString(call.message)
         oldest = max(store.compacted, 1)
-        call.reply(find_times(self.member.backend, request, oldest, store.revision).SerializeToString())
+        call.reply(find_times(self.member.backend, request, oldest, store.revision, now=0).SerializeToString())
 
     def test_times(self) -> None:
         """Times have a time zone. Revisions without a known time are left out."""

@@ -45,7 +45,7 @@ class IdentityTests(SynchronousTestCase):
         self.assertEqual(
             replace(self.identity, election_timeout_ms=1500).extensions,
             "lease-batches, fast-reads, bound-proposals, separate-proposals, voter-reports, early-commits, "
-            "fast-failover=1500",
+            "entry-times, fast-failover=1500",
         )
 
     def test_extensions(self) -> None:

@@ -89,7 +89,7 @@ class StreamTests(NetworkCase):
         self.network.introduce()
         dials = len(self.network.dials)
         self.network.run(30)
-        self.assertEqual(len(self.network.dials), dials + 2)  # the probes' own connections
+        self.assertEqual(len(self.network.dials), dials)
         self.assertEqual(self.network.observers[1].active, {(2, kind) for kind in StreamKind})
         trips = self.network.observers[1].trips
         self.assertGreaterEqual(len(trips), 6)
@@ -99,7 +99,7 @@ class StreamTests(NetworkCase):
 
     def test_version_and_features_are_reported(self) -> None:
         self.network.introduce()
-        expected = PeerVersion(major=3, minor=5, is_ours=True, has_extensions=True)
+        expected = PeerVersion(major=3, minor=5, is_ours=True, has_extensions=True, adds_times=True)
         self.assertEqual(self.one.version(2), expected)
 
     def test_error_at_the_loss_of_a_stream(self) -> None:
@@ -377,6 +377,15 @@ class StreamTests(NetworkCase):
         drifts_s = {member: drift_s for member, _, drift_s in self.network.observers[1].trips}
         self.assertAlmostEqual(drifts_s[2], 0, delta=0.5)
         self.assertAlmostEqual(drifts_s[3], 100, delta=0.5)
+
+    def test_clock_is_known_from_the_first_connection_on(self) -> None:
+        """It is also known after the peer has become unreachable."""
+        self.network.add(3, wall_s=lambda: self.network.reactor.seconds() + 100)
+        self.assertIsNone(self.one.wall_s(3))
+        self.network.introduce()
+        self.network.partition(3)
+        self.network.run(60)
+        self.assertAlmostEqual(self.one.wall_s(3), self.network.reactor.seconds() + 100, delta=0.5)
 
 
 class SnapshotTests(NetworkCase):

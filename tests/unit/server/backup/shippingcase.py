@@ -19,6 +19,7 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.shipper import LogShipper
 from twistedkv.server.snapshot.load import load_state
+from twistedkv.server.tasks.revisiontimes import PromptnessCheck
 from twistedkv.state.cluster.levels import level_entry
 from twistedkv.state.v2.records import records_of
 from twistedkv.storage.backend import MAX_MAIN, Backend, Bucket, last_of
@@ -45,7 +46,7 @@ class ShippingCase(WiredCase):
         self.clock.advance(1_699_999_200)  # the beginning of an hour
         self.store = Path(self.mktemp()).absolute()
         self.store.mkdir()
-        self.tasks: dict[int, tuple[LogShipper, AutoBackup]] = {}
+        self.tasks: dict[int, tuple[LogShipper, AutoBackup, PromptnessCheck]] = {}
         self.threads: dict[int, HeldWorker] = {}
         self.random = Random(1)
         self.answers = ""  # to the questions of a command
@@ -63,7 +64,9 @@ class ShippingCase(WiredCase):
     def ship(self, station: Station) -> None:
         tasks = tasks_of(station)
         self.threads[station.member_id] = tasks.shipping.worker
-        self.tasks[station.member_id] = tasks.shipping, tasks.backup
+        member = station.member
+        promptness = PromptnessCheck(member.state.cluster_clock, member.requests.reads, lambda: True, member.reactor)
+        self.tasks[station.member_id] = tasks.shipping, tasks.backup, promptness
         for task in self.tasks[station.member_id]:
             task.startService()
 

@@ -24,7 +24,7 @@ class BacklogTests(SynchronousTestCase):
         for _ in range(batches):
             batch = [Entry(1, self.last + 1 + each, bytes(data_bytes)) for each in range(entries)]
             self.last += entries
-            self.backlog.add(batch, time_ms=0, is_exact=True, revision=self.last)
+            self.backlog.add(batch, time_ms=0, is_exact=True, revision=self.last, term=1)
 
     def indexes(self) -> list[int]:
         return [each for each in range(self.last + 2) if self.backlog.entry_at(each) is not None]

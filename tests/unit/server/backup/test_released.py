@@ -16,6 +16,7 @@ from tests.unit.server.backup.support import MemoryBackupStore
 from twistedkv.config.load import load_config
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import PendingSnapshot, folder_of
+from twistedkv.server.backup.restoreplan import AmbiguousError
 from twistedkv.server.backup.segments import AppliedBatch, read_segment, write_segment
 from twistedkv.server.backup.windows import RestoreTarget
 from twistedkv.storage.backend import MAX_MAIN, last_of
@@ -35,19 +36,20 @@ class ReleasedTests(SynchronousTestCase):
                     self.store.objects[each.name.removeprefix("./")] = tar.extractfile(each).read()
         self.archive = BackupArchive(self.store, None)
 
-    def restored(self, target: RestoreTarget) -> tuple[list[bytes], bool]:
-        """The values of the key so far, and whether the moment is vague."""
+    def restored(self, target: RestoreTarget) -> list[bytes]:
+        """The values of the key so far."""
         backend = MemoryBackend()
-        found = restore_to(self.archive, target, backend, load_config({}, {}))
-        return [row.value for row in backend.scan(0, last_of(MAX_MAIN), 100) if row.key == b"a"], found.is_vague
+        restore_to(self.archive, target, backend, load_config({}, {}))
+        return [row.value for row in backend.scan(0, last_of(MAX_MAIN), 100) if row.key == b"a"]
 
     def test_points_in_time_are_found(self) -> None:
         """Points in time are found by time, revision and index, and a time that is not exact is recognized."""
-        self.assertEqual(self.restored(RestoreTarget()), (VALUES, False))
-        self.assertEqual(self.restored(RestoreTarget(time_ms=BEGAN_MS + 13_000)), (VALUES[:1], False))
-        self.assertEqual(self.restored(RestoreTarget(time_ms=BEGAN_MS + 26_000)), (VALUES[:2], True))
-        self.assertEqual(self.restored(RestoreTarget(revision=5)), (VALUES[:3], False))
-        self.assertEqual(self.restored(RestoreTarget(last=3)), ([], False))
+        self.assertEqual(self.restored(RestoreTarget()), VALUES)
+        self.assertEqual(self.restored(RestoreTarget(time_ms=BEGAN_MS + 13_000)), VALUES[:1])
+        error = self.assertRaises(AmbiguousError, self.restored, RestoreTarget(time_ms=BEGAN_MS + 26_000))
+        self.assertEqual([self.restored(each.target) for each in error.candidates], [VALUES[:2], VALUES[:3]])
+        self.assertEqual(self.restored(RestoreTarget(revision=5)), VALUES[:3])
+        self.assertEqual(self.restored(RestoreTarget(last=3)), [])
 
     def test_pieces_are_written_alike(self) -> None:
         """Names and content are equal. The compressed bytes may differ, because they depend on the version of zlib."""
@@ -57,7 +59,7 @@ class ReleasedTests(SynchronousTestCase):
         for piece in segments:
             content = read_segment(self.archive, SERIES, piece)
             batches = [
-                AppliedBatch([each.entry], each.time_ms, each.is_exact, piece.revision) for each in content.changes
+                AppliedBatch([each.entry], each.time_ms, each.is_exact, piece.revision, 0) for each in content.changes
             ]
             write_segment(BackupArchive(ours, None), batches, series=SERIES, member_id=1, options=content.options)
             name = folder_of(SERIES) + piece.name

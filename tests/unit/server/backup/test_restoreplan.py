@@ -14,6 +14,7 @@ from twistedkv.server.backup.restoreplan import AmbiguousError, choose, newest_s
 from twistedkv.server.backup.segments import AppliedBatch, options_of, write_link, write_segment
 from twistedkv.server.backup.store import BackupError
 from twistedkv.server.backup.windows import RestoreTarget
+from twistedkv.state.entrytime import time_field
 
 A, B, C = (letter * 16 for letter in "abc")
 START_S, YEAR_S = 1_800_000_000, 365 * 86_400
@@ -37,11 +38,11 @@ class ChoiceCase(SynchronousTestCase):
         time_s, last = START_S + second, self.last[series]
         return self.archive.add(PendingSnapshot(time_s, time_s, last, last, 1, self.clusters[series], series), []).name
 
-    def piece(self, *seconds: float, series: str = A, is_exact: bool = True) -> None:
+    def piece(self, *seconds: float, series: str = A, is_exact: bool = True, data: bytes = b"") -> None:
         batches = []
         for second in seconds:
             index = self.last[series] = self.last[series] + 1
-            batches.append(AppliedBatch([Entry(1, index, b"")], at(second).time_ms, is_exact, index))
+            batches.append(AppliedBatch([Entry(1, index, data)], at(second).time_ms, is_exact, index, term=2))
         write_segment(self.archive, batches, series=series, member_id=1, options=OPTIONS)
 
 
@@ -106,7 +107,18 @@ class TimeTests(ChoiceCase):
         self.piece(60, is_exact=False)
         self.piece(21, 30)
         self.assertEqual((self.index_at(10.2), self.index_at(25)), (1, 6))
-        self.assertTrue(choose(self.archive, at(18)).is_vague)
+        self.assertEqual(self.index_at(18), 4)
+
+    def test_changes_without_exact_times(self) -> None:
+        """A time is ambiguous from when they may have been proposed until they are known to be committed."""
+        put = b"\x22\x00"
+        for data, clear, ambiguous in ((put, (), (11, 59)), (put + time_field(START_S + 30), (11, 29), (30, 59))):
+            self.setUp()
+            self.snapshot(0)
+            self.piece(10)
+            self.piece(60, 60, is_exact=False, data=data)
+            self.assertEqual([self.index_at(second) for second in (*clear, 60)], [2] * len(clear) + [4])
+            self.assertEqual([self.choices_at(second) for second in ambiguous], [[2, 4]] * 2)
 
     def test_missing_key(self) -> None:
         """The error asks for the key, and does not offer an earlier moment, which needs the key, too."""

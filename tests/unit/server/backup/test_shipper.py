@@ -119,13 +119,13 @@ class ShippingTests(ShippingCase):
         self.assertEqual(self.restored(), state)
         self.restart(alone)
         self.put(1, 1.0)
-        time = self.now()
+        time, state = self.now(), self.state()
         self.put(1, 1.0)
         self.crash(alone)
         self.restart(alone)
         self.put(1, 11.0)
         self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))
-        self.assertIn("exact times", self.restore("--at", time).output)
+        self.assertEqual(self.restored("--at", time), state)
 
     def test_a_restart_keeps_exact_times(self) -> None:
         """A log that begins before the oldest piece is not shipped again, which would hide the times of changes."""
@@ -143,7 +143,7 @@ class ShippingTests(ShippingCase):
 
     @slow
     def test_separate_directories(self) -> None:
-        """Members that do not share a directory each ship all changes."""
+        """Members that do not share a directory each ship all changes, also with the times that they have missed."""
         founders = [founder(each) for each in (1, 2, 3)]
         stores = [self.store / str(each.id) for each in founders]
         for each, store in zip(founders, stores, strict=True):
@@ -153,10 +153,17 @@ class ShippingTests(ShippingCase):
         for station in self.running():
             self.ship(station)
         self.put(1, 15.0)
+        late = self.followers()[0]
+        self.stop(late)
+        self.put(1, 1.0)
+        time, state = self.now(), self.state()
+        self.put(1, 20.0)
+        self.restart(late)
         self.put(1, 14.0)
         for store in stores:
             self.store = store
             self.assertEqual(self.restored(), self.state())
+            self.assertEqual(self.restored("--at", time), state)
 
     @slow
     def test_a_restore_uses_the_cluster_version(self) -> None:
@@ -220,7 +227,7 @@ class ShippingTests(ShippingCase):
         Such a replacement is usual at the first start.
         """
         leader = self.started(1, backup_every="1m")
-        _, backup = self.tasks[leader.member_id]
+        _, backup, _ = self.tasks[leader.member_id]
         backup.worker.held = True
         self.run_for(61.0)
         self.done(leader.propose(level_entry(2, "f" * 16)), leader.put(b"k"))
@@ -292,7 +299,8 @@ class ShippingTests(ShippingCase):
         self.start(followers[0])
         self.run_for(25.0)
         self.assertNotEqual(self.restored(), state)
-        self.assertEqual(self.restored("--at", time), state)
+        earlier, _ = re.findall(r"--index (\d+)", self.refused("--at", time))
+        self.assertEqual(self.restored("--index", earlier), state)
 
     def test_no_snapshot_in_another_history(self) -> None:
         """A member that has gone back in time writes no snapshot before it has a series of its own."""

@@ -65,6 +65,7 @@ class ProposalsCase(SynchronousTestCase):
             wake=self.wake,
             v2_refusal=lambda: self.v2_refusal,
             can_bind=lambda: self.can_bind,
+            time_field=bytes,
         )
 
     def wake(self) -> None:

@@ -115,7 +115,7 @@ class ApplyQueueTests(SynchronousTestCase):
             self.clock,
             Metrics(),
             self.failures.append,
-            TimeRecorder(self.clock.seconds),
+            TimeRecorder(self.store, now=lambda: 100, is_prompt=lambda: True),
             keyring=None,
         )
         self.sweeper = CompactionSweeper(self.store, self.database.run_after_flush, self.clock, -1, Metrics())

@@ -1,5 +1,7 @@
 """Writing the state to the database, and messages in the log when a member stops without a working one."""
 
+from types import SimpleNamespace
+
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.python.failure import Failure
@@ -23,7 +25,7 @@ from twistedkv.storage.mvcc.store import Store
 
 def writer_of(applier: Applier, backend: Backend, worker: InlineWorker, clock: Clock) -> MemberDatabase:
     """Create a writer. An unexpected error fails the test."""
-    times = TimeRecorder(clock.seconds)
+    times = TimeRecorder(applier.store, now=lambda: int(clock.seconds()), is_prompt=lambda: True)
     halt = Failure.raiseException
     return MemberDatabase(applier, backend, worker, clock, Metrics(), halt, times, keyring=None)  # type: ignore[arg-type]
 
@@ -167,7 +169,7 @@ class TimesTests(SynchronousTestCase):
         self.put()
         writer.changed()
         self.successResultOf(writer.replace(lambda backend: backend.replace([])))
-        writer.restored(100)
+        writer.restored(SimpleNamespace(last_second=100, meta={}))
         self.put()
         self.clock.advance(2)
         writer.changed()

@@ -17,6 +17,7 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, PutRequest
 from twistedkv.scheduling.slices import at_once
+from twistedkv.server.backup.replay import cluster_of
 from twistedkv.server.etcdfiles import database
 from twistedkv.server.etcdfiles.database import TIMES, EtcdFile, SnapshotCorruptError
 from twistedkv.server.etcdfiles.writer import CopyKind, StateCopy
@@ -30,6 +31,7 @@ from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, Bucket, Rev
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.mvcc.loading import load
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION
+from twistedkv.storage.mvcc.undated import UndatedRange, undated_in, undated_records
 
 
 class RoundTripTests(SynchronousTestCase):
@@ -111,6 +113,19 @@ class TimesTests(SynchronousTestCase):
         follower.install(self.path, snapshot)
         self.assertEqual(follower.backend.scan_times(0, MAX_MAIN, 10_000), self.times)
         self.assertEqual(load_state(follower.backend, CONFIG).last_second, 4_001)
+
+    def test_a_snapshot_has_the_undated_revisions(self) -> None:
+        """If the last revision is among them, so is the one to which a restore raises it."""
+        undated = [UndatedRange(5, 7, 1_010), UndatedRange(3_000, 3_001, 0)]
+        records = {(Bucket.META, key): value for key, value in undated_records(undated).items()}
+        self.member.backend.write(Batch(records=records))
+        snapshot, _ = self.member.snapshot(self.path)
+        follower = Member(0)
+        follower.install(self.path, snapshot)
+        self.assertEqual(undated_in(follower.backend.records(Bucket.META)), undated)
+        file, restored = EtcdFile(self.path.read_bytes()), MemoryBackend()
+        restored.replace(file.batches(cluster_of(file), {}, bump_revision=1_000))
+        self.assertEqual(undated_in(restored.records(Bucket.META)), [undated[0], (3_000, 4_001, 0)])
 
     def test_times_of_an_earlier_state(self) -> None:
         """Times are ignored if the last revision is a later one: an etcd that was restored from our file has changed

@@ -28,6 +28,7 @@ class BackgroundTasksTests(PlayedCase):
             "v2-expiry",
             "recent-latency",
             "scrub",
+            "promptness",
             "time-correction",
             "memory",
             "auto-compaction",

@@ -1,57 +1,141 @@
-"""The times of revisions after a clock was wrong."""
+"""The times of revisions on members that were down, and with wrong clocks."""
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.wires import WiredCase
 from tests.support.storage.databases import sqlite_at
-from twistedkv.server.tasks.revisiontimes import CHECK_S, TimeCorrection, correct_times
-from twistedkv.storage.backend import MAX_MAIN, Batch, RevisionTime
+from twistedkv.api.services.history import UndatedError, find_times
+from twistedkv.pb.history_pb2 import TimesRequest
+from twistedkv.server.tasks import revisiontimes
+from twistedkv.server.tasks.revisiontimes import CHECK_S, PromptnessCheck, TimeCorrection, first_wrong_time
+from twistedkv.storage.backend import Batch, RevisionTime
 from twistedkv.storage.memory import MemoryBackend
 
 YEAR_S = 365 * 86_400
 NOW = 1_800_000_000
 
 
-class CorrectTimesTests(SynchronousTestCase):
-    def corrected(self, *seconds: int) -> list[int]:
-        """The stored times afterwards. All are relative to the current time."""
+class WrongTimeTests(SynchronousTestCase):
+    def first_wrong(self, *seconds: int, is_trusted: bool = False) -> int:
+        """The first wrong revision, if those from 2 on have these times, relative to the current time."""
         results = []
         for backend in (MemoryBackend(), sqlite_at(self.mktemp())):
             backend.open()
             self.addCleanup(backend.close)
             backend.write(Batch(times=[RevisionTime(number, NOW + each) for number, each in enumerate(seconds, 2)]))
-            self.assertEqual(correct_times(backend, NOW), backend.last_time())
-            results.append([each.second - NOW for each in backend.scan_times(0, MAX_MAIN, 100)])
+            results.append(first_wrong_time(backend, NOW, is_trusted))
         self.assertEqual(*results)
         return results[0]
 
-    def test_times_of_a_clock_that_was_ahead_are_corrected(self) -> None:
-        """Revisions made while the clock was ahead get the current time, and the earlier ones keep theirs."""
-        self.assertEqual(self.corrected(-900, -100, YEAR_S, YEAR_S + 50), [-900, -100, 0])
-        self.assertEqual(self.corrected(-5, 0, 300), [-5, 0])
+    def test_a_clock_that_was_ahead(self) -> None:
+        self.assertEqual(self.first_wrong(-900, -100, YEAR_S, YEAR_S + 50), 4)
+        self.assertEqual(self.first_wrong(-5, 0, 300), 4)
 
-    def test_a_clock_that_is_behind_changes_nothing(self) -> None:
-        """A clock that is behind changes nothing, whether it is before all times, among them, or in a pause."""
+    def test_a_clock_that_is_behind(self) -> None:
+        """It changes nothing, whether it is before all times, among them, or in a pause."""
         for seconds in ((YEAR_S, YEAR_S + 9), (-20, -10, 10, 20, 300), (-5000, 300), (-100, 5000, 9000)):
-            self.assertEqual(self.corrected(*seconds), list(seconds))
+            self.assertEqual(self.first_wrong(*seconds), 0)
+
+    def test_a_trusted_clock(self) -> None:
+        self.assertEqual(self.first_wrong(YEAR_S, YEAR_S + 9, is_trusted=True), 2)
 
 
-class TimeCorrectionTests(WiredCase):
-    def test_new_revisions_get_the_right_time(self) -> None:
-        """New revisions get the right time as soon as a clock that was ahead is right again."""
+class MemberTimesTests(WiredCase):
+    def setUp(self) -> None:
+        super().setUp()
         self.clock.advance(NOW)
-        self.cluster(1)
-        alone = self.leader()
-        database, offset_s = alone.member.state.database, 0
-        database.times.wall_s = lambda: self.clock.seconds() + offset_s
-        task = TimeCorrection(database, self.clock)
-        task.startService()
-        made = []
-        for offset_s in (0, YEAR_S, 0, 0):  # noqa: B007
-            self.run_for(2 * CHECK_S)
-            self.done(alone.put(b"k"))
-            made.append(int(self.clock.seconds()))
-        task.stopService()
-        seconds = self.successResultOf(database.run_after_flush(lambda backend: backend.times([2, 3, 4, 5])))
-        self.assertEqual([seconds[0], *seconds[2:]], [made[0], *made[2:]])
-        self.assertTrue(made[1] <= seconds[1] < made[2], seconds)
+        self.offsets_s = {1: 0, 2: 0, 3: 0}
+        self.tasks = {}
+
+    def start(self, station):
+        member, number = super().start(station), station.member_id
+        cluster_clock = member.state.cluster_clock
+        cluster_clock.wall_s = self.wires.clocks[number] = lambda: self.clock.seconds() + self.offsets_s[number]
+        self.tasks[number] = [
+            TimeCorrection(member.state.database, self.clock),
+            PromptnessCheck(cluster_clock, member.requests.reads, lambda: True, self.clock),
+        ]
+        for task in self.tasks[number]:
+            task.startService()
+        return member
+
+    def stop(self, station):
+        for task in self.tasks[station.member_id]:
+            task.stopService()
+        super().stop(station)
+
+    def put(self, station) -> int:
+        """Make a revision through a member, some seconds after the last one. Returns the true time."""
+        self.run_for(3 * CHECK_S)
+        second = int(self.clock.seconds())
+        self.done(station.put(b"k"))
+        self.run_for(3 * CHECK_S)
+        return second
+
+    def ask(self, station, **request):
+        database, revision = station.member.state.database, station.member.state.applier.store.revision
+        self.successResultOf(database.flush())
+        return find_times(station.backend, TimesRequest(**request), 1, revision, database.times.now())
+
+    def times(self, station) -> list[int]:
+        return list(self.ask(station, revisions=range(2, station.member.state.applier.store.revision + 1)).seconds)
+
+    def test_a_member_that_was_down(self) -> None:
+        self.cluster()
+        leader, (late, other) = self.leader(), self.followers()
+        made = [self.put(late)]
+        self.stop(late)
+        made += [self.put(leader), self.put(other)]
+        self.start(late)
+        self.assert_equal_states()
+        self.assertEqual([self.times(each) for each in self.running()], [made] * 3)
+
+    def test_entries_without_a_time(self) -> None:
+        """A member dates them only while it is up to date, and refuses the times that depend on the others."""
+        self.cluster()
+        leader, (late, other) = self.leader(), self.followers()
+        leader.member.requests.proposals.time_field = bytes
+        first = self.put(leader)
+        self.stop(late)
+        missed = self.put(leader)
+        self.start(late)
+        self.assert_equal_states()
+        self.run_for(3 * CHECK_S)
+        back = int(self.clock.seconds())
+        last = self.put(leader)
+        self.assertEqual((self.times(other), self.times(late)), ([first, missed, last], [first, 0, last]))
+        self.assertEqual(self.ask(late, seconds=[first - 1, back, last]).revisions, [1, 3, 4])
+        self.assertRaises(UndatedError, self.ask, late, seconds=[missed])
+
+    def test_one_wrong_clock_among_three(self) -> None:
+        stations, made = self.cluster(), []
+        self.leader()
+        for self.offsets_s[2] in (YEAR_S, -YEAR_S, 0):
+            made += [self.put(each) for each in stations]
+        self.assertEqual([self.times(each) for each in stations], [made] * 3)
+
+    def test_a_single_clock_was_ahead(self) -> None:
+        """What it has dated becomes undated, and new revisions get the right time as soon as it is right again."""
+        (alone,), made = self.cluster(1), []
+        for self.offsets_s[1] in (0, YEAR_S, 0, 0):
+            made.append(self.put(alone))
+        self.assertEqual(self.times(alone), [made[0], 0, *made[2:]])
+        self.assertRaises(UndatedError, self.ask, alone, seconds=[made[1]])
+
+    def test_a_single_clock_was_behind(self) -> None:
+        (alone,), made = self.cluster(1), []
+        for self.offsets_s[1] in (0, -YEAR_S, 0):
+            made.append(self.put(alone))
+        self.assertEqual(self.times(alone), [made[0], 0, made[2]])
+
+    def test_a_single_clock_was_ahead_from_the_beginning(self) -> None:
+        """That looks like a clock that is behind now, so times are refused until the clock is trusted."""
+        self.patch(revisiontimes, "TRUSTED_AFTER_S", 30)
+        self.offsets_s[1] = YEAR_S
+        (alone,) = self.cluster(1)
+        self.put(alone)
+        self.offsets_s[1] = 0
+        self.assertRaises(UndatedError, self.ask, alone, seconds=[self.put(alone)])
+        self.run_for(30)
+        last = self.put(alone)
+        self.assertEqual(self.times(alone), [0, 0, last])

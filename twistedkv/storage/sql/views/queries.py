@@ -25,6 +25,7 @@ from twisted.logger import Logger
 
 from twistedkv.storage.backend import SUB_BITS, Bucket
 from twistedkv.storage.keyring import MARK
+from twistedkv.storage.mvcc import undated
 from twistedkv.storage.sql.dialect import Dialect
 from twistedkv.storage.sql.schema import buckets, key_revisions, revisions, view_queries
 from twistedkv.storage.sql.views.expressions import Expressions, Value
@@ -156,7 +157,7 @@ def _keys(dialect: Dialect, expressions: Expressions) -> Select[Any]:
         mod_revision=_main,
         version=change.version,
         lease=_lease(expressions),
-        mod_time=expressions.time_of_row(change.revision),
+        mod_time=_if_dated(expressions, _main, expressions.time_of_row(change.revision)),
         size=_size,
         raw_key=expressions.raw_key(newest.c.key),
     ).where(~change.tombstone, func.length(newest.c.key) > 0)
@@ -173,7 +174,7 @@ def _history(dialect: Dialect, expressions: Expressions) -> Select[Any]:
         version=func.nullif(change.version, 0),
         lease=_lease(expressions),
         deleted=change.tombstone,
-        time=expressions.time_of_row(change.revision),
+        time=_if_dated(expressions, _main, expressions.time_of_row(change.revision)),
         size=_size,
         raw_key=expressions.raw_key(dialect.indexed(change.key)),
     ).where(func.length(change.key) > 0)
@@ -217,10 +218,23 @@ def _store(expressions: Expressions) -> Select[Any]:
     return _select(
         mark,
         revision=revision,
-        time=expressions.time_of(revision),
+        time=_if_dated(expressions, revision, expressions.time_of(revision)),
         compact_revision=compacted,
-        compact_time=expressions.time_of(compacted),
+        compact_time=_if_dated(expressions, compacted, expressions.time_of(compacted)),
     )
+
+
+def _if_dated(expressions: Expressions, revision: Value, time: Value) -> Value:
+    """``time``, or NULL if the main revision is undated; see :mod:`twistedkv.storage.mvcc.undated`."""
+    record = buckets[Bucket.META].alias("undated")
+    key, value = record.c["key", "value"]
+    is_range = (key > expressions.constant(undated.PREFIX)) & (key < expressions.constant(undated.PREFIX + b":"))
+    first = cast(expressions.ascii(func.substr(key, len(undated.PREFIX) + 1)), BigInteger)
+    last = cast(expressions.ascii(func.substr(value, 1, undated.DIGITS)), BigInteger)
+    # The first subquery runs only once, and saves the second one for most rows.
+    newest = select(func.max(last)).where(is_range).scalar_subquery()
+    containing = select(func.count()).where(is_range, revision.between(first, last)).correlate_except(record)
+    return case((case((revision <= newest, containing.scalar_subquery()), else_=0) == 0, time))
 
 
 def _last_indexed(dialect: Dialect) -> Value:

@@ -1,0 +1,68 @@
+"""The time of day that most voters' clocks show. It dates this member's proposals."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import inf
+from statistics import median_high, median_low
+from typing import Final
+
+from twistedkv.state.cluster.members import Membership
+from twistedkv.state.entrytime import MAX_SECOND, time_field
+
+MAX_SKEW_S: Final = 10  # Clocks that differ by more contradict each other.
+PROMPT_S: Final = 2.0  # An entry is applied promptly if it was committed at most this long before.
+_PRECISION_S: Final = 1.0  # A reading of another member's clock may be this far off.
+
+
+@dataclass(eq=False)
+class ClusterClock:
+    """The median of the voters' clocks, so that a minority of wrong clocks has no effect.
+
+    Args:
+        wall_s: this machine's time of day in seconds since 1970.
+        monotonic_s: a clock that is never set.
+
+    Attributes:
+        peer_wall_s: returns the time of day of another member; None if it is unknown.
+    """
+
+    member_id: int
+    membership: Membership
+    wall_s: Callable[[], float]
+    monotonic_s: Callable[[], float]
+
+    def __post_init__(self) -> None:
+        self.peer_wall_s: Callable[[int], float | None] = lambda member_id: None
+        self._field = b""
+        self._field_from_s = self._field_until_s = 0.0  # When the field is valid, by this machine's clock.
+        self._prompt_until_s = -inf
+
+    def second(self) -> int:
+        """The current second since 1970; 0 if the clocks contradict each other."""
+        return int(self._agreed_s(self.wall_s()))
+
+    def field(self) -> bytes:
+        """The end of an entry that is proposed now. This is called for each write."""
+        own_s = self.wall_s()
+        if not self._field_from_s <= own_s < self._field_until_s:
+            agreed_s = self._agreed_s(own_s)
+            self._field = time_field(int(agreed_s))
+            self._field_from_s, self._field_until_s = own_s, own_s + 1 - agreed_s % 1
+        return self._field
+
+    def was_current(self, since_s: float) -> None:
+        """Report that all entries are applied that were committed before this reading of ``monotonic_s``."""
+        self._prompt_until_s = since_s + PROMPT_S
+
+    def is_prompt(self) -> bool:
+        """Whether an entry that is applied now is known to have been committed within :data:`PROMPT_S`."""
+        return self.monotonic_s() <= self._prompt_until_s
+
+    def _agreed_s(self, own_s: float) -> float:
+        clocks = (
+            own_s if each.id == self.member_id else self.peer_wall_s(each.id) for each in self.membership.voters()
+        )
+        readings = [reading for reading in clocks if reading is not None] or [own_s]
+        low_s, high_s = median_low(readings), median_high(readings)
+        agreed_s = own_s if low_s - _PRECISION_S <= own_s <= high_s + _PRECISION_S else low_s
+        return agreed_s if high_s - low_s <= MAX_SKEW_S and 0 < agreed_s <= MAX_SECOND else 0.0
