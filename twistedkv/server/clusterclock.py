@@ -1,4 +1,4 @@
-"""The time of day that most voters' clocks show. It dates this member's proposals."""
+"""The time of day that most voters' clocks show. It dates this member's proposals and backups."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -33,21 +33,21 @@ class ClusterClock:
 
     def __post_init__(self) -> None:
         self.peer_wall_s: Callable[[int], float | None] = lambda member_id: None
-        self._field = b""
-        self._field_from_s = self._field_until_s = 0.0  # When the field is valid, by this machine's clock.
+        self._field, self._offset_s = b"", 0.0
+        self._valid_from_s = self._valid_until_s = 0.0  # When these two are valid, by this machine's clock.
         self._prompt_until_s = -inf
 
     def second(self) -> int:
         """The current second since 1970; 0 if the clocks contradict each other."""
         return int(self._agreed_s(self.wall_s()))
 
+    def time_s(self) -> float:
+        """The time of day; this machine's if the clocks contradict each other."""
+        return self._refresh() + self._offset_s
+
     def field(self) -> bytes:
-        """The end of an entry that is proposed now. This is called for each write."""
-        own_s = self.wall_s()
-        if not self._field_from_s <= own_s < self._field_until_s:
-            agreed_s = self._agreed_s(own_s)
-            self._field = time_field(int(agreed_s))
-            self._field_from_s, self._field_until_s = own_s, own_s + 1 - agreed_s % 1
+        """The end of an entry that is proposed now."""
+        self._refresh()
         return self._field
 
     def was_current(self, since_s: float) -> None:
@@ -57,6 +57,15 @@ class ClusterClock:
     def is_prompt(self) -> bool:
         """Whether an entry that is applied now is known to have been committed within :data:`PROMPT_S`."""
         return self.monotonic_s() <= self._prompt_until_s
+
+    def _refresh(self) -> float:
+        """Compare the clocks once in each second, because writes need the result. Returns this machine's time."""
+        own_s = self.wall_s()
+        if not self._valid_from_s <= own_s < self._valid_until_s:
+            agreed_s = self._agreed_s(own_s)
+            self._field, self._offset_s = time_field(int(agreed_s)), (agreed_s or own_s) - own_s
+            self._valid_from_s, self._valid_until_s = own_s, own_s + 1 - agreed_s % 1
+        return own_s
 
     def _agreed_s(self, own_s: float) -> float:
         clocks = (

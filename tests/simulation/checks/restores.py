@@ -141,5 +141,6 @@ def _committed_s(world: Any, revision: int) -> float:
     members, _ = truth.members_at(index)
     is_alone = sum(not each.is_learner for each in members) == 1
     committed_s = world.backups.logged_s[truth.entries[index].term, index] if is_alone else truth.reached_s[revision]
-    second = second_in(truth.entries[index].data) if truth.applied_in[index] == truth.entries[index].term else 0
+    is_prompt = is_alone or truth.applied_in[index] == truth.entries[index].term
+    second = second_in(truth.entries[index].data) if is_prompt else 0
     return min(committed_s, second + 1) if second else committed_s

@@ -23,7 +23,7 @@ def clock_of(readings: list) -> ClusterClock:
 class ClusterClockTests(SynchronousTestCase):
     def test_a_minority_is_outvoted(self):
         for readings in ([NOW], [5, NOW, NOW], [2 * NOW, NOW, NOW], [NOW, 5, NOW], [5, NOW, NOW, NOW, 2 * NOW]):
-            self.assertEqual(clock_of(readings).second(), NOW, readings)
+            self.assertEqual((clock_of(readings).second(), clock_of(readings).time_s()), (NOW, NOW), readings)
 
     def test_own_clock_is_used_if_it_is_close(self):
         """Readings of other clocks are less precise."""
@@ -33,7 +33,7 @@ class ClusterClockTests(SynchronousTestCase):
     def test_no_time_without_a_majority_or_out_of_range(self):
         for readings in ([NOW, NOW + 60], [NOW, None, NOW - 60], [-5], [MAX_SECOND + 1]):
             clock = clock_of(readings)
-            self.assertEqual((clock.second(), clock.field()), (0, b""), readings)
+            self.assertEqual((clock.second(), clock.field(), clock.time_s()), (0, b"", readings[0]), readings)
 
     def test_field_follows_the_clock_in_both_directions(self):
         readings = [0.0]

@@ -42,7 +42,7 @@ class RestAPI:
         log_failure: LogFailure,
     ) -> None:
         applier, config, clock = member.state.applier, member.config, member.reactor
-        store, resolver = applier.store, RevisionResolver(member.host.wall_s)
+        store, resolver = applier.store, RevisionResolver(member.state.cluster_clock.time_s)
         self._member = member
         self._access = access
         # The API has its own slicer, because the member's work must not wait for thousands of clients.

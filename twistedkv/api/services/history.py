@@ -135,7 +135,8 @@ def _ask_times(
         after_write: first write all applied changes, with their times, to the database.
     """
     needed_revision = MAX_MAIN if after_write else 0
-    find = partial(find_times, request=request, oldest=oldest, newest=newest, now=database.times.now())
+    now = database.times.doubted_after or database.times.now()
+    find = partial(find_times, request=request, oldest=oldest, newest=newest, now=now)
     query = StorageQuery(find, needed_revision)
     return with_database(database, partial(database.ask_for_client, query))
 
@@ -145,7 +146,7 @@ def find_times(backend: Backend, request: TimesRequest, oldest: int, newest: int
 
     Args:
         oldest, newest: the bounds of the revisions that can be read.
-        now: the current second; 0 if it is unknown.
+        now: the current second, or that in which later times were found; 0 if it is unknown.
 
     Raises:
         UndatedError: the revision at one of the seconds is unknown, although the history goes back that far.
@@ -156,8 +157,8 @@ def find_times(backend: Backend, request: TimesRequest, oldest: int, newest: int
         )
     # These revisions may be higher than newest, if changes were made in the meantime.
     *following, first_in_future = backend.first_after([*request.seconds, now + MAX_SKEW_S])
-    if now and first_in_future and first_in_future in following:
-        raise UndatedError(f"revision {first_in_future} is dated in the future; a clock is or was wrong")
+    if now and first_in_future and not all(0 < revision < first_in_future for revision in following):
+        raise UndatedError(f"revision {first_in_future} was dated in the future; a clock is or was wrong")
     reached = [min(revision - 1, newest) if revision else newest for revision in following]
     undated = undated_in(backend.records(Bucket.META))
     asked = {oldest, *request.revisions, *reached}

@@ -43,7 +43,7 @@ class AppliedBatch:
     time_ms: int  # In milliseconds since 1970.
     is_exact: bool  # If this is false, the entries were committed at time_ms or at any time before.
     revision: int  # The revision after the entries.
-    term: int  # The member's term when it applied them.
+    term: int  # Entries from this term on were committed soon after they were proposed.
 
     @property
     def first(self) -> int:
@@ -149,8 +149,7 @@ def _encoded(head: str, batches: Sequence[AppliedBatch]) -> Iterator[bytes]:
             data = entry.data
             if batch.is_exact:
                 stored_time = reached_ms = batch.time_ms
-            # An entry of an earlier term may have been committed long after it was proposed.
-            elif entry.term == batch.term and (second := second_in(data)):
+            elif entry.term >= batch.term and (second := second_in(data)):
                 stored_time = reached_ms = min(max(second * 1000 + 999, reached_ms), batch.time_ms)
             else:
                 stored_time = -batch.time_ms

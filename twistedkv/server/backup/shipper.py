@@ -153,22 +153,23 @@ class LogShipper(PeriodicTask, Collector):
         if first <= last <= log.last_index:
             self._noted = last
             is_exact = not is_late and self.is_prompt()
-            time_s = self.wall_s() if is_exact else self._committed_by_s(last)
+            time_s, term = (self.wall_s(), 0) if is_exact else self._bounds_of_late(last)
             revision = self.applier.store.revision
-            self.backlog.add(log.slice(first, last), int(time_s * 1000), is_exact, revision, self.node.term)
+            self.backlog.add(log.slice(first, last), int(time_s * 1000), is_exact, revision, term)
             if self.backlog.size_bytes > self._due_bytes:  # By the next check, a burst could have filled the backlog.
                 self.check_now()
 
-    def _committed_by_s(self, index: int) -> float:
-        """A time by which an entry was committed: the last write of the previous process if possible, otherwise now.
+    def _bounds_of_late(self, index: int) -> tuple[float, int]:
+        """The time and the term of an :class:`AppliedBatch` that ends at ``index``, and was not applied promptly.
 
-        An entry above that process's commit index may have been committed much later, or have replaced another entry.
-        Only a sole voter commits by writing. It applies the first entry of its new term together with the others.
+        An entry of an earlier term may have been committed long after it was proposed, and one above the commit index
+        of the last process long after that wrote the WAL. Only a sole voter commits by writing. It applies the first
+        entry of its new term together with the others.
         """
         wal, now_s = self.wal_at_start, self.wall_s()
         is_sole_voter = [voter.id for voter in self.cluster.membership.voters()] == [self.cluster.member_id]
-        committed = wal.last_index + 1 if is_sole_voter else wal.commit
-        return min(now_s, wal.written_s) if wal.written_s and index <= committed else now_s
+        committed, term = (wal.last_index + 1, 0) if is_sole_voter else (wal.commit, self.node.term)
+        return min(now_s, wal.written_s) if wal.written_s and index <= committed else now_s, term
 
     def _is_due(self) -> bool:
         """Whether this member should write a segment now."""

@@ -100,6 +100,7 @@ class ProposalQueue:
     time_field: Callable[[], bytes]
 
     def __post_init__(self) -> None:
+        self._time: bytes | None = None  # The time in new entries. It is read once for each batch or tick.
         self._has_v2 = False  # Whether _pending contains v2 requests.
         self._pending: dict[int, bytes] = {}  # Encoded requests that are not proposed yet, by ascending id.
         self.pending_bytes = 0  # The total size of _pending.
@@ -138,8 +139,10 @@ class ProposalQueue:
         request_id = self._admit(waiter, leading)
         if request_id:
             number = varint_of_id(request_id)
-            time = self.time_field()  # It does not count against the limit, which is then the same as in etcd.
+            if (time := self._time) is None:
+                time = self._time = self.time_field()
             data = b"".join((body, _HEADER_STARTS[len(number)], number, time))
+            # The time does not count against the limit, which is then the same as in etcd.
             self._enqueue(request_id, data, self.limit_bytes + len(time), waiter, leading, decoded)
 
     def add_v2(
@@ -215,6 +218,7 @@ class ProposalQueue:
 
     def propose_pending(self) -> None:
         """Propose everything that Raft accepts now."""
+        self._time = None
         self._note_term()
         if self._leader_only:
             self._fail_leader_only()
@@ -330,7 +334,7 @@ class ProposalQueue:
 
     def expire(self) -> None:
         """Fail the requests that have timed out, with the most likely reason."""
-        now_s = self.clock.seconds()
+        now_s, self._time = self.clock.seconds(), None
         self._lost.expire()
         expired = self.waiters.expired(now_s)
         if not expired:

@@ -34,6 +34,7 @@ class TimeRecorder:
     def __post_init__(self) -> None:
         self.endings: tuple[bytes, ...] = ()
         self.last_second = 0  # The last second in which the store changed.
+        self.doubted_after = 0  # Stored times after this second may be wrong; 0 if there is no doubt.
         self.beginnings = 0  # The number of calls of begin().
         self._second = 0  # The time in the current entry.
         self._revision = 1  # Times are recorded up to this revision. Revision 1 is that of the empty store.

@@ -108,7 +108,7 @@ class BackgroundTasks(MultiService):
         self._add("recent-latency", PeriodicCall(clock, MARK_S, member.host.metrics.mark))
         self._add("scrub", DatabaseScrubber(state.database, clock))
         self._add("promptness", PromptnessCheck(state.cluster_clock, reads, partial(_dates_entries, member), clock))
-        self._add("time-correction", TimeCorrection(state.database, clock))
+        self._add("time-correction", TimeCorrection(state.database, member.host.monotonic_s, clock))
         self._add("memory", MemoryCheck(member))
         retention = config.auto_compaction_retention
         if retention:
@@ -195,7 +195,7 @@ def _auto_backup(member: Member, store: BackupStore, worker: StorageWorker) -> A
         reads=requests.reads,
         quota=requests.quota,
         clock=member.reactor,
-        wall_s=member.host.wall_s,
+        wall_s=state.cluster_clock.time_s,
         ensure_series=partial(propose_level, state.applier, requests.proposer, random=member.host.random),
     )
 
@@ -219,7 +219,7 @@ def _shipper(
         cluster=member.cluster,
         node=member.wal.node,
         reads=requests.reads,
-        wall_s=state.wall_s,
+        wall_s=state.cluster_clock.time_s,
         wal_at_start=member.wal.at_start,
         is_prompt=state.cluster_clock.is_prompt,
         clock=member.reactor,

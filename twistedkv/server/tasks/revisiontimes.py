@@ -13,13 +13,13 @@ from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.clusterclock import MAX_SKEW_S, ClusterClock
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.persistence.database import MemberDatabase
-from twistedkv.storage.backend import MAX_MAIN, Backend, BackendError, Batch, Bucket, TimedBackend
+from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, Bucket, TimedBackend
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.mvcc.consistency import META_LAST_TIME
 
 CHECK_S: Final = 1.0
 LEAP_FACTOR: Final = 4
-TRUSTED_AFTER_S: Final = 86_400  # A clock that has been behind the stored times for this long counts as right.
+MAX_WAIT_S: Final = 86_400  # A clock that has been behind the stored times for this long counts as right.
 
 _log = Logger()
 
@@ -61,78 +61,80 @@ class PromptnessCheck(PeriodicTask):
 class TimeCorrection(PeriodicTask):
     """Makes revisions undated if they were dated by a clock that was ahead.
 
-    Stored times never decrease, so otherwise all new revisions would be undated until the real time has caught up. But
-    a clock that is behind looks much the same, and must not destroy the times that are right. So times are dropped at
-    once only if they suggest that the clock was far ahead for a short time, and otherwise after a day.
+    If the clock is behind the last stored time, either of them may be wrong. A clock that is set again was wrong, and
+    the times stay. One that runs on until it has reached them, or for a day, counts as right. For example, a member
+    finds the time 12:30 stored at 12:00. If its clock is not set by 12:30, all times after 12:00 are dropped.
+
+    Meanwhile, new revisions are undated. So a far leap is dropped at once; see :func:`is_leap`.
     """
 
     expected_errors = (BackendError, KVError)
 
-    def __init__(self, database: MemberDatabase, clock: IReactorTime) -> None:
+    def __init__(self, database: MemberDatabase, monotonic_s: Callable[[], float], clock: IReactorTime) -> None:
         super().__init__(clock, CHECK_S)
         self._database = database
-        self._examined_second = 0  # The last second of stored times that were found to be plausible.
-        self._examined_s = 0.0  # When they were examined.
-
-    def startService(self) -> None:
-        """Start the task, and check at once, before there are new revisions."""
-        super().startService()
-        self.check_now()
+        self._monotonic_s = monotonic_s
+        self._doubted_s = 0.0  # When the clock was found to be behind, by monotonic_s.
 
     async def check(self) -> None:
-        """Drop the times that are ahead of the clock."""
+        """Begin to doubt the times that are ahead of the clock, or decide about them."""
         database, times = self._database, self._database.times
         times.bound_undated()
         database.changed()
-        now, ahead, beginnings = times.now(), times.last_second, times.beginnings
-        if not now or ahead <= now + MAX_SKEW_S:
-            self._examined_second = 0
+        now, waited_s = times.now(), self._monotonic_s() - self._doubted_s
+        if not now or not isinstance(database.backend, TimedBackend):
             return
-        # Look for a leap only once, because a clock that stays behind passes all gaps between the times, and one of
-        # them would fit.
-        is_trusted = ahead == self._examined_second
-        if is_trusted and self._clock.seconds() < self._examined_s + TRUSTED_AFTER_S:
+        if times.doubted_after and abs(times.doubted_after + waited_s - now) <= MAX_SKEW_S:
+            is_wrong = times.last_second <= now or waited_s >= MAX_WAIT_S
+        else:
+            times.doubted_after = now if times.last_second > now + MAX_SKEW_S else 0
+            self._doubted_s = self._monotonic_s()
+            is_wrong = times.last_second > now + MAX_WAIT_S and await database.run_after_flush(is_leap, now)
+        if is_wrong:
+            await self._drop_after(times.doubted_after)
+            times.doubted_after = 0
+
+    async def _drop_after(self, second: int) -> None:
+        database, times = self._database, self._database.times
+        ahead, beginnings = times.last_second, times.beginnings  # The second one changes if a snapshot is installed.
+        (first,) = await database.run_after_flush(lambda backend: backend.first_after([second]))
+        if not first or times.beginnings != beginnings:
             return
-        first = await database.run_after_flush(first_wrong_time, now, is_trusted)
-        if not first:
-            self._examined_second, self._examined_s = ahead, self._clock.seconds()
-        elif times.beginnings == beginnings:  # They differ if a snapshot was installed meanwhile.
-            times.mark_undated(first)  # This is stored first, so that no crash leaves them with an earlier time.
-            database.changed()
-            last_second = await database.run_after_flush(_drop_times, first)
-            if (times.last_second, times.beginnings) == (ahead, beginnings):
+        times.mark_undated(first)  # This is stored first, so that no crash leaves these revisions with an earlier time.
+        database.changed()
+        last_second = await database.run_after_flush(_drop_times, first)
+        if times.beginnings == beginnings:
+            if times.last_second == ahead:
                 times.last_second = last_second
-                _log.warn("a clock was ahead, so the times of the revisions from {first} on are dropped", first=first)
+            times.mark_undated(first)  # The times of new revisions may have been dropped, too.
+            _log.warn("a clock was ahead, so the times of the revisions from {first} on are dropped", first=first)
 
     def report(self, error: BaseException) -> None:
         _log.warn("cannot correct the times of revisions, will retry: {error}", error=error)
 
 
-def first_wrong_time(backend: Backend, now: int, is_trusted: bool) -> int:
-    """The first revision that is dated after ``now``, if that time is wrong; otherwise 0. Blocks.
+def is_leap(backend: TimedBackend, now: int) -> bool:
+    """Whether the times after ``now`` suggest that a clock was far ahead for a short time. Blocks.
 
-    Unless the clock is trusted, that takes a leap from shortly before ``now`` to LEAP_FACTOR times as far after it. And
-    the times after the leap must span no more than has passed between its start and ``now``.
+    They must leap from shortly before ``now`` to LEAP_FACTOR times as far after it. And the times after the leap must
+    span no more than has passed between its start and ``now``.
     """
-    if Capabilities.of(backend).replace_times is None or not isinstance(backend, TimedBackend):
-        return 0
     last = backend.last_time()
     (revision,) = backend.first_after([now])
-    if last is None or not revision or is_trusted:
-        return revision
+    if last is None or not revision:
+        return False
     (first,) = backend.scan_times(revision, MAX_MAIN, 1)
     earliest = now - (first.second - now) // LEAP_FACTOR
     latest = now - (last.second - first.second)
     after_earliest, after_latest = backend.first_after([earliest, latest])
-    return revision if after_earliest != revision == after_latest else 0
+    return after_earliest != revision == after_latest
 
 
 def _drop_times(backend: TimedBackend, first: int) -> int:
-    """Delete the times from this revision on, and return the last second that is left. Blocks."""
-    replace_times = Capabilities.of(backend).replace_times
-    assert replace_times is not None
-    # Otherwise the next start would report the last time as missing.
-    backend.write(Batch(records={(Bucket.META, META_LAST_TIME): None}))
-    replace_times(first, [])
+    """Delete the times from this revision on if the backend can, and return the last second that is left. Blocks."""
+    if (replace_times := Capabilities.of(backend).replace_times) is not None:
+        # Otherwise the next start would report the last time as missing.
+        backend.write(Batch(records={(Bucket.META, META_LAST_TIME): None}))
+        replace_times(first, [])
     last = backend.last_time()
     return last.second if last else 0

@@ -121,10 +121,23 @@ class ShippingTests(ShippingCase):
         self.put(1, 1.0)
         time, state = self.now(), self.state()
         self.put(1, 1.0)
+        last_time, last_state = self.now(), self.state()
+        self.run_for(2.0)
         self.crash(alone)
         self.restart(alone)
         self.put(1, 11.0)
         self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))
+        self.assertEqual((self.restored("--at", time), self.restored("--at", last_time)), (state, last_state))
+
+    @slow
+    def test_a_leader_with_a_wrong_clock(self) -> None:
+        """The backups have the time of the other two."""
+        leader = self.started()
+        self.wires.clocks |= dict.fromkeys(self.stations, self.clock.seconds)
+        leader.member.state.cluster_clock.wall_s = lambda: self.clock.seconds() + 60
+        self.put(1, 1.0)
+        time, state = self.now(), self.state()
+        self.put(1, 14.0)
         self.assertEqual(self.restored("--at", time), state)
 
     def test_a_restart_keeps_exact_times(self) -> None:

@@ -7,7 +7,7 @@ from tests.support.storage.databases import sqlite_at
 from twistedkv.api.services.history import UndatedError, find_times
 from twistedkv.pb.history_pb2 import TimesRequest
 from twistedkv.server.tasks import revisiontimes
-from twistedkv.server.tasks.revisiontimes import CHECK_S, PromptnessCheck, TimeCorrection, first_wrong_time
+from twistedkv.server.tasks.revisiontimes import CHECK_S, PromptnessCheck, TimeCorrection, is_leap
 from twistedkv.storage.backend import Batch, RevisionTime
 from twistedkv.storage.memory import MemoryBackend
 
@@ -15,29 +15,26 @@ YEAR_S = 365 * 86_400
 NOW = 1_800_000_000
 
 
-class WrongTimeTests(SynchronousTestCase):
-    def first_wrong(self, *seconds: int, is_trusted: bool = False) -> int:
-        """The first wrong revision, if those from 2 on have these times, relative to the current time."""
+class LeapTests(SynchronousTestCase):
+    def is_leap(self, *seconds: int) -> bool:
+        """Whether these times, which are relative to the current time, have a leap."""
         results = []
         for backend in (MemoryBackend(), sqlite_at(self.mktemp())):
             backend.open()
             self.addCleanup(backend.close)
             backend.write(Batch(times=[RevisionTime(number, NOW + each) for number, each in enumerate(seconds, 2)]))
-            results.append(first_wrong_time(backend, NOW, is_trusted))
+            results.append(is_leap(backend, NOW))
         self.assertEqual(*results)
         return results[0]
 
     def test_a_clock_that_was_ahead(self) -> None:
-        self.assertEqual(self.first_wrong(-900, -100, YEAR_S, YEAR_S + 50), 4)
-        self.assertEqual(self.first_wrong(-5, 0, 300), 4)
+        self.assertTrue(self.is_leap(-900, -100, YEAR_S, YEAR_S + 50))
+        self.assertTrue(self.is_leap(-5, 0, 300))
 
     def test_a_clock_that_is_behind(self) -> None:
-        """It changes nothing, whether it is before all times, among them, or in a pause."""
+        """It finds no leap, whether it is before all times, among them, or in a pause."""
         for seconds in ((YEAR_S, YEAR_S + 9), (-20, -10, 10, 20, 300), (-5000, 300), (-100, 5000, 9000)):
-            self.assertEqual(self.first_wrong(*seconds), 0)
-
-    def test_a_trusted_clock(self) -> None:
-        self.assertEqual(self.first_wrong(YEAR_S, YEAR_S + 9, is_trusted=True), 2)
+            self.assertFalse(self.is_leap(*seconds))
 
 
 class MemberTimesTests(WiredCase):
@@ -52,7 +49,7 @@ class MemberTimesTests(WiredCase):
         cluster_clock = member.state.cluster_clock
         cluster_clock.wall_s = self.wires.clocks[number] = lambda: self.clock.seconds() + self.offsets_s[number]
         self.tasks[number] = [
-            TimeCorrection(member.state.database, self.clock),
+            TimeCorrection(member.state.database, self.clock.seconds, self.clock),
             PromptnessCheck(cluster_clock, member.requests.reads, lambda: True, self.clock),
         ]
         for task in self.tasks[number]:
@@ -75,7 +72,9 @@ class MemberTimesTests(WiredCase):
     def ask(self, station, **request):
         database, revision = station.member.state.database, station.member.state.applier.store.revision
         self.successResultOf(database.flush())
-        return find_times(station.backend, TimesRequest(**request), 1, revision, database.times.now())
+        return find_times(
+            station.backend, TimesRequest(**request), 1, revision, database.times.doubted_after or database.times.now()
+        )
 
     def times(self, station) -> list[int]:
         return list(self.ask(station, revisions=range(2, station.member.state.applier.store.revision + 1)).seconds)
@@ -122,6 +121,29 @@ class MemberTimesTests(WiredCase):
         self.assertEqual(self.times(alone), [made[0], 0, *made[2:]])
         self.assertRaises(UndatedError, self.ask, alone, seconds=[made[1]])
 
+    def test_a_single_clock_was_a_little_ahead(self) -> None:
+        """What it has dated stays refused after the real time has passed that date."""
+        (alone,), made = self.cluster(1), []
+        for self.offsets_s[1] in (0, 60, 60, 0):
+            made.append(self.put(alone))
+        for _ in range(15):
+            self.assertRaises(UndatedError, self.ask, alone, seconds=[made[3]])
+            self.run_for(5)
+        last = self.put(alone)
+        self.assertEqual(self.times(alone), [made[0], 0, 0, 0, last])
+
+    def test_a_single_clock_is_set_into_a_pause(self) -> None:
+        """That looks like a leap of the times after the pause, but they stay."""
+        (alone,) = self.cluster(1)
+        made = [self.put(alone)]
+        self.run_for(60)
+        made.append(self.put(alone))
+        self.offsets_s[1] = made[0] + 1 - self.clock.seconds()
+        self.run_for(5)
+        self.offsets_s[1] = 0
+        self.run_for(100)
+        self.assertEqual(self.times(alone), made)
+
     def test_a_single_clock_was_behind(self) -> None:
         (alone,), made = self.cluster(1), []
         for self.offsets_s[1] in (0, -YEAR_S, 0):
@@ -130,7 +152,7 @@ class MemberTimesTests(WiredCase):
 
     def test_a_single_clock_was_ahead_from_the_beginning(self) -> None:
         """That looks like a clock that is behind now, so times are refused until the clock is trusted."""
-        self.patch(revisiontimes, "TRUSTED_AFTER_S", 30)
+        self.patch(revisiontimes, "MAX_WAIT_S", 30)
         self.offsets_s[1] = YEAR_S
         (alone,) = self.cluster(1)
         self.put(alone)
