@@ -36,19 +36,25 @@ class ClusterClock:
         self._field, self._offset_s = b"", 0.0
         self._valid_from_s = self._valid_until_s = 0.0  # When these two are valid, by this machine's clock.
         self._prompt_until_s = -inf
+        self._has_read_majority = False
 
     def second(self) -> int:
-        """The current second since 1970; 0 if the clocks contradict each other."""
+        """The current second since 1970; 0 if the clocks contradict each other, or most were not read yet."""
         return int(self._agreed_s(self.wall_s()))
 
     def time_s(self) -> float:
-        """The time of day; this machine's if the clocks contradict each other."""
+        """The time of day; this machine's while :meth:`second` is unknown."""
         return self._refresh() + self._offset_s
 
     def field(self) -> bytes:
         """The end of an entry that is proposed now."""
         self._refresh()
         return self._field
+
+    def has_read_majority(self) -> bool:
+        """Whether the clocks of most voters have been read since the start."""
+        self._refresh()
+        return self._has_read_majority
 
     def was_current(self, since_s: float) -> None:
         """Report that all entries are applied that were committed before this reading of ``monotonic_s``."""
@@ -64,14 +70,16 @@ class ClusterClock:
         if not self._valid_from_s <= own_s < self._valid_until_s:
             agreed_s = self._agreed_s(own_s)
             self._field, self._offset_s = time_field(int(agreed_s)), (agreed_s or own_s) - own_s
-            self._valid_from_s, self._valid_until_s = own_s, own_s + 1 - agreed_s % 1
+            self._valid_from_s, self._valid_until_s = own_s, own_s + (1 - agreed_s % 1 if agreed_s else 0)
         return own_s
 
     def _agreed_s(self, own_s: float) -> float:
-        clocks = (
-            own_s if each.id == self.member_id else self.peer_wall_s(each.id) for each in self.membership.voters()
-        )
-        readings = [reading for reading in clocks if reading is not None] or [own_s]
+        voters = [voter.id for voter in self.membership.voters()]
+        clocks = (own_s if voter == self.member_id else self.peer_wall_s(voter) for voter in voters)
+        readings = [reading for reading in clocks if reading is not None]
+        self._has_read_majority |= 2 * len(readings) > len(voters)  # Later, a new voter must not make the time unknown.
+        if not (readings and self._has_read_majority):
+            return 0.0
         low_s, high_s = median_low(readings), median_high(readings)
         agreed_s = own_s if low_s - _PRECISION_S <= own_s <= high_s + _PRECISION_S else low_s
         return agreed_s if high_s - low_s <= MAX_SKEW_S and 0 < agreed_s <= MAX_SECOND else 0.0

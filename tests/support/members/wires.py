@@ -38,7 +38,7 @@ class Wires:
         self.spoil: Callable[[bytes], bytes] = lambda piece: piece  # may damage parts of snapshots
         self.snapshots: list[tuple[int, bool]] = []  # receiver, and whether it was accepted
         self.versions: dict[int, PeerVersion] = {}  # of members that do not have ours
-        self.clocks: dict[int, Callable[[], float]] = {}  # the times of day that the other members can read
+        self.clocks: dict[int, Callable[[], float]] = {}  # the times of day of members whose clocks may be wrong
         self.change_version: Callable[[int, bytes], bytes] = lambda _, answer: answer  # of a member, as others see it
         self.tell_removed = True  # notify removed members that send messages
 
@@ -93,7 +93,7 @@ class WireEnd:
         return max(self._since_s, self._wires.ends[member_id]._since_s) if reached else None
 
     def wall_s(self, member_id: int) -> float | None:
-        return self._wires.clocks[member_id]() if member_id in self._wires.clocks else None
+        return self._wires.clocks.get(member_id, self._wires.clock.seconds)()
 
     def version(self, member_id: int) -> PeerVersion | None:
         return (

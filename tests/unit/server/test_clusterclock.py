@@ -27,13 +27,22 @@ class ClusterClockTests(SynchronousTestCase):
 
     def test_own_clock_is_used_if_it_is_close(self):
         """Readings of other clocks are less precise."""
-        for readings in ([NOW, NOW - 0.5, NOW - 0.5], [NOW, NOW - 8], [NOW, None, None]):
+        for readings in ([NOW, NOW - 0.5, NOW - 0.5], [NOW, NOW - 8], [NOW, None, NOW]):
             self.assertEqual(clock_of(readings).second(), NOW, readings)
 
     def test_no_time_without_a_majority_or_out_of_range(self):
-        for readings in ([NOW, NOW + 60], [NOW, None, NOW - 60], [-5], [MAX_SECOND + 1]):
+        for readings in ([NOW, NOW + 60], [NOW, None, None], [NOW, None, NOW - 60], [-5], [MAX_SECOND + 1]):
             clock = clock_of(readings)
             self.assertEqual((clock.second(), clock.field(), clock.time_s()), (0, b"", readings[0]), readings)
+
+    def test_the_first_readings_count_at_once_and_a_new_voter_needs_none(self):
+        readings = [NOW + 3_600, None, None]
+        clock = clock_of(readings)
+        self.assertEqual(clock.field(), b"")
+        readings[1:] = NOW, NOW
+        self.assertEqual(second_in(clock.field()), NOW)
+        readings[:] = NOW, None, None
+        self.assertEqual(clock.second(), NOW)
 
     def test_field_follows_the_clock_in_both_directions(self):
         readings = [0.0]

@@ -599,7 +599,7 @@ components:
       description: "`future-revision`: `rev` or `at` is in the future."
       content: *problem
     Compacted:
-      description: "`compacted`: `rev` or `at` is no longer in the history."
+      description: "`compacted`: `rev` or `at` is no longer in the history, or this member does not know the revision at that time."
       content: *problem
     PreconditionFailed:
       description: "`precondition-failed`: a condition does not hold. `ETag` is the current one, if the key exists."

@@ -171,7 +171,10 @@ def find_times(backend: Backend, request: TimesRequest, oldest: int, newest: int
         if revision < oldest or gap is None:
             return revision >= oldest and (revision == 1 or seconds[revision] > 0)
         if not gap.is_over(second) and gap.first > max(oldest, 2):
-            raise UndatedError(f"this member does not know when revisions {gap.first} to {gap.last} were reached")
+            raise UndatedError(
+                f"this member does not know if it was at revision {gap.first - 1} or a later one, up to {gap.last}; "
+                "another member may know"
+            )
         return gap.is_over(second)
 
     return TimesResponse(

@@ -162,7 +162,8 @@ def _find_in_history(file: EtcdFile, target: RestoreTarget, name: str) -> SavedS
     state = state_at(next(following, last + 1) - 1)
     if state.revision >= first and (gap := range_of(undated, state.revision)):
         if not gap.is_over(target.time_ms // 1000):
-            raise NotSavedError(f"{name} does not know when these changes were made, so name a revision", [state])
+            among = f"{max(first, gap.first - 1)} to {gap.last}"
+            raise BackupError(f"{name} does not know its revision at that time; name one from {among}")
     elif state.revision < first or state.time_ms is None:
         raise _not_saved(name, target, [state_at(max(first, next(file.times(last)).revision))])
     return state._replace(warnings=[_MAY_END.format(state)]) if state.revision == last else state

@@ -31,7 +31,7 @@ from twistedkv.server.tasks.corruption import HASHKV_PATH, CompactionHashCheck, 
 from twistedkv.server.tasks.encryption import COMMAND_S, FILE_S, KeyChanger
 from twistedkv.server.tasks.memory import MemoryCheck
 from twistedkv.server.tasks.publish import publish
-from twistedkv.server.tasks.revisiontimes import PromptnessCheck, TimeCorrection
+from twistedkv.server.tasks.revisiontimes import PromptnessCheck, TimeCorrection, until_time_is_known
 from twistedkv.server.tasks.scrub import DatabaseScrubber
 from twistedkv.server.tasks.thresholdcompaction import ThresholdCompaction
 from twistedkv.server.tasks.v2expiry import V2Expiry
@@ -60,6 +60,7 @@ class BackgroundTasks(MultiService):
             proposer=proposer,
             lifecycle=member.lifecycle,
         )
+        self._until_time_is_known = partial(until_time_is_known, state.cluster_clock, clock)
         self._publishing: Deferred[None] = succeed(None)
         self._checks_initially = config.initial_corrupt_check
         version = ClusterVersion(
@@ -138,6 +139,8 @@ class BackgroundTasks(MultiService):
             InconsistentDataError: the initial corruption check is on and found a difference to the other members.
         """
         self._publishing = Deferred.fromCoroutine(self._publish())
+        await self._publishing
+        self._publishing = Deferred.fromCoroutine(self._until_time_is_known())  # Writes would have no time before.
         await self._publishing
         if self._checks_initially:
             await self._check.check_initially()

@@ -24,6 +24,13 @@ MAX_WAIT_S: Final = 86_400  # A clock that has been behind the stored times for 
 _log = Logger()
 
 
+async def until_time_is_known(cluster_clock: ClusterClock, clock: IReactorTime) -> None:
+    """Wait for the first readings of the other voters' clocks, for at most :data:`CHECK_S`."""
+    end_s = clock.seconds() + CHECK_S
+    while not cluster_clock.has_read_majority() and clock.seconds() < end_s:
+        await deferLater(clock, CHECK_S / 100)
+
+
 class PromptnessCheck(PeriodicTask):
     """Proves with a linearizable read that this member is up to date, so that it can date entries without a time.
 
@@ -89,6 +96,12 @@ class TimeCorrection(PeriodicTask):
         else:
             times.doubted_after = now if times.last_second > now + MAX_SKEW_S else 0
             self._doubted_s = self._monotonic_s()
+            if times.doubted_after:
+                _log.warn(
+                    "the last revision is dated {seconds} s in the future, so new revisions have no time; "
+                    "correct the clock if it is behind",
+                    seconds=times.last_second - now,
+                )
             is_wrong = times.last_second > now + MAX_WAIT_S and await database.run_after_flush(is_leap, now)
         if is_wrong:
             await self._drop_after(times.doubted_after)

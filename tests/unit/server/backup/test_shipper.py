@@ -133,7 +133,6 @@ class ShippingTests(ShippingCase):
     def test_a_leader_with_a_wrong_clock(self) -> None:
         """The backups have the time of the other two."""
         leader = self.started()
-        self.wires.clocks |= dict.fromkeys(self.stations, self.clock.seconds)
         leader.member.state.cluster_clock.wall_s = lambda: self.clock.seconds() + 60
         self.put(1, 1.0)
         time, state = self.now(), self.state()
