@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from twistedkv.pb import rpc_pb2 as twistedkv_dot_pb_dot_rpc__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1atwistedkv/pb/history.proto\x12\ttwistedkv\x1a\x16twistedkv/pb/rpc.proto\"H\n\x0cTimesRequest\x12\x11\n\trevisions\x18\x01 \x03(\x03\x12\x0f\n\x07seconds\x18\x02 \x03(\x03\x12\x14\n\x0cserializable\x18\x03 \x01(\x08\"\x91\x01\n\rTimesResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x0f\n\x07seconds\x18\x02 \x03(\x03\x12\x11\n\trevisions\x18\x03 \x03(\x03\x12\x17\n\x0foldest_revision\x18\x04 \x01(\x03\x12\x15\n\roldest_second\x18\x05 \x01(\x03\"0\n\x0e\x41uthorsRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x11\n\trevisions\x18\x02 \x03(\x03\"\xa9\x01\n\x0f\x41uthorsResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x38\n\x07\x61uthors\x18\x02 \x03(\x0b\x32\'.twistedkv.AuthorsResponse.AuthorsEntry\x1a.\n\x0c\x41uthorsEntry\x12\x0b\n\x03key\x18\x01 \x01(\x03\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x32\x87\x01\n\x07History\x12:\n\x05Times\x12\x17.twistedkv.TimesRequest\x1a\x18.twistedkv.TimesResponse\x12@\n\x07\x41uthors\x12\x19.twistedkv.AuthorsRequest\x1a\x1a.twistedkv.AuthorsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1atwistedkv/pb/history.proto\x12\ttwistedkv\x1a\x16twistedkv/pb/rpc.proto\"H\n\x0cTimesRequest\x12\x11\n\trevisions\x18\x01 \x03(\x03\x12\x0f\n\x07seconds\x18\x02 \x03(\x03\x12\x14\n\x0cserializable\x18\x03 \x01(\x08\"\x91\x01\n\rTimesResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x0f\n\x07seconds\x18\x02 \x03(\x03\x12\x11\n\trevisions\x18\x03 \x03(\x03\x12\x17\n\x0foldest_revision\x18\x04 \x01(\x03\x12\x15\n\roldest_second\x18\x05 \x01(\x03\"0\n\x0e\x41uthorsRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x11\n\trevisions\x18\x02 \x03(\x03\"\x96\x02\n\x0f\x41uthorsResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x38\n\x07\x61uthors\x18\x02 \x03(\x0b\x32\'.twistedkv.AuthorsResponse.AuthorsEntry\x12:\n\x08messages\x18\x03 \x03(\x0b\x32(.twistedkv.AuthorsResponse.MessagesEntry\x1a.\n\x0c\x41uthorsEntry\x12\x0b\n\x03key\x18\x01 \x01(\x03\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a/\n\rMessagesEntry\x12\x0b\n\x03key\x18\x01 \x01(\x03\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"R\n\x0e\x43hangesRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x11\n\trange_end\x18\x02 \x01(\x0c\x12\x0e\n\x06\x62\x65\x66ore\x18\x03 \x01(\x03\x12\x10\n\x08position\x18\x04 \x01(\x03\"\x93\x01\n\x0f\x43hangesResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12-\n\trevisions\x18\x02 \x03(\x0b\x32\x1a.twistedkv.ChangedRevision\x12\x10\n\x08position\x18\x03 \x01(\x03\x12\x11\n\tcompacted\x18\x04 \x01(\x03\"\x8c\x01\n\x0f\x43hangedRevision\x12\x10\n\x08revision\x18\x01 \x01(\x03\x12\x0e\n\x06second\x18\x02 \x01(\x03\x12\x0e\n\x06\x61uthor\x18\x03 \x01(\t\x12\x0f\n\x07message\x18\x04 \x01(\t\x12\x11\n\tcontinues\x18\x05 \x01(\x03\x12#\n\x04keys\x18\x06 \x03(\x0b\x32\x15.twistedkv.ChangedKey\"*\n\nChangedKey\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0f\n\x07version\x18\x02 \x01(\x03\x32\xc9\x01\n\x07History\x12:\n\x05Times\x12\x17.twistedkv.TimesRequest\x1a\x18.twistedkv.TimesResponse\x12@\n\x07\x41uthors\x12\x19.twistedkv.AuthorsRequest\x1a\x1a.twistedkv.AuthorsResponse\x12@\n\x07\x43hanges\x12\x19.twistedkv.ChangesRequest\x1a\x1a.twistedkv.ChangesResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,6 +34,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_AUTHORSRESPONSE_AUTHORSENTRY']._loaded_options = None
   _globals['_AUTHORSRESPONSE_AUTHORSENTRY']._serialized_options = b'8\001'
+  _globals['_AUTHORSRESPONSE_MESSAGESENTRY']._loaded_options = None
+  _globals['_AUTHORSRESPONSE_MESSAGESENTRY']._serialized_options = b'8\001'
   _globals['_TIMESREQUEST']._serialized_start=65
   _globals['_TIMESREQUEST']._serialized_end=137
   _globals['_TIMESRESPONSE']._serialized_start=140
@@ -41,9 +43,19 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_AUTHORSREQUEST']._serialized_start=287
   _globals['_AUTHORSREQUEST']._serialized_end=335
   _globals['_AUTHORSRESPONSE']._serialized_start=338
-  _globals['_AUTHORSRESPONSE']._serialized_end=507
-  _globals['_AUTHORSRESPONSE_AUTHORSENTRY']._serialized_start=461
-  _globals['_AUTHORSRESPONSE_AUTHORSENTRY']._serialized_end=507
-  _globals['_HISTORY']._serialized_start=510
-  _globals['_HISTORY']._serialized_end=645
+  _globals['_AUTHORSRESPONSE']._serialized_end=616
+  _globals['_AUTHORSRESPONSE_AUTHORSENTRY']._serialized_start=521
+  _globals['_AUTHORSRESPONSE_AUTHORSENTRY']._serialized_end=567
+  _globals['_AUTHORSRESPONSE_MESSAGESENTRY']._serialized_start=569
+  _globals['_AUTHORSRESPONSE_MESSAGESENTRY']._serialized_end=616
+  _globals['_CHANGESREQUEST']._serialized_start=618
+  _globals['_CHANGESREQUEST']._serialized_end=700
+  _globals['_CHANGESRESPONSE']._serialized_start=703
+  _globals['_CHANGESRESPONSE']._serialized_end=850
+  _globals['_CHANGEDREVISION']._serialized_start=853
+  _globals['_CHANGEDREVISION']._serialized_end=993
+  _globals['_CHANGEDKEY']._serialized_start=995
+  _globals['_CHANGEDKEY']._serialized_end=1037
+  _globals['_HISTORY']._serialized_start=1040
+  _globals['_HISTORY']._serialized_end=1241
 # @@protoc_insertion_point(module_scope)

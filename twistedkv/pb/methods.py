@@ -205,6 +205,7 @@ RESIGN = _once("Election/Resign", election.ResignRequest, election.ResignRespons
 # Only twistedkv has these methods.
 TIMES = _retried("History/Times", history.TimesRequest, history.TimesResponse, IDENTITY, "history/times")
 AUTHORS = _retried("History/Authors", history.AuthorsRequest, history.AuthorsResponse, KEYS, "history/authors")
+CHANGES = _retried("History/Changes", history.ChangesRequest, history.ChangesResponse, KEYS, "history/changes")
 INSPECT = _retried("Diagnosis/Inspect", diagnosis.InspectRequest, diagnosis.InspectResponse, IDENTITY)
 REHEARSE = _retried("Diagnosis/Rehearse", diagnosis.RehearseRequest, diagnosis.RehearseResponse, ADMIN)
 SET_QUOTA = _retried("Quotas/Set", quotas.SetQuotaRequest, quotas.SetQuotaResponse, ADMIN, "quota/set")

@@ -4,15 +4,20 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from datetime import datetime
+from itertools import batched
+from typing import Final
 
 from twistedkv.client import methods
 from twistedkv.client.kv.replay import replay
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.channel import Channel
-from twistedkv.errors import CompactedError
+from twistedkv.errors import Code, CompactedError, KVError
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.history_pb2 import AuthorsRequest, AuthorsResponse
 from twistedkv.pb.kv_pb2 import Event
+
+_MAX_AUTHORS: Final = 1000  # Servers refuse requests for more revisions.
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +27,8 @@ class KeyRevision:
     event: Event
     time: datetime | None  # When the revision was created, in UTC; None if the server does not know.
     value_before: bytes  # The previous value; b"" if there was none, or if it is not known.
+    author: str = ""
+    message: str = ""
 
     @property
     def change(self) -> str:
@@ -53,22 +60,35 @@ class KeyHistory:
             self.compacted = await oldest_revision(self._channel, self._key)
             base = await self._get(self.compacted)
         if base.kvs:
-            yield await self._with_times([Event(kv=pair) for pair in base.kvs])
+            yield await self._described([Event(kv=pair) for pair in base.kvs])
         request = pb.WatchCreateRequest(key=self._key, start_revision=max(self.compacted, 1) + 1)
         async with aclosing(replay(self._channel, request, last, has_event_at_last=bool(now.kvs))) as pages:
             async for events in pages:
-                yield await self._with_times(events)
+                yield await self._described(events)
 
     async def _get(self, revision: int) -> pb.RangeResponse:
         return await self._channel.unary(methods.RANGE, pb.RangeRequest(key=self._key, revision=revision))
 
-    async def _with_times(self, events: Sequence[Event]) -> Sequence[KeyRevision]:
-        times = await known_times(self._channel, [event.kv.mod_revision for event in events])
+    async def _described(self, events: Sequence[Event]) -> Sequence[KeyRevision]:
+        revisions = [event.kv.mod_revision for event in events]
+        times, origins = await known_times(self._channel, revisions), await self._origins(revisions)
         page = []
-        for event in events:
-            page.append(KeyRevision(event, times.get(event.kv.mod_revision), self._last_value))
+        for revision, event in zip(revisions, events, strict=True):
+            author, message = origins.authors.get(revision, ""), origins.messages.get(revision, "")
+            page.append(KeyRevision(event, times.get(revision), self._last_value, author, message))
             self._last_value = event.kv.value
         return page
+
+    async def _origins(self, revisions: Sequence[int]) -> AuthorsResponse:
+        found = AuthorsResponse()
+        try:
+            for some in batched(revisions, _MAX_AUTHORS):
+                request = AuthorsRequest(key=self._key, revisions=some)
+                found.MergeFrom(await self._channel.unary(methods.AUTHORS, request))
+        except KVError as error:
+            if error.code is not Code.UNIMPLEMENTED:  # etcd lacks the method.
+                raise
+        return found
 
 
 async def oldest_revision(channel: Channel, key: bytes, range_end: bytes = b"") -> int:
