@@ -30,7 +30,7 @@ _READING: Final = frozenset(
         *(api.RANGE, api.RANGE_STREAM, api.WATCH, api.LEASE_KEEP_ALIVE, api.LEASE_TIME_TO_LIVE, api.LEASE_LEASES),
         *(api.MEMBER_LIST, api.STATUS, api.HASH, api.HASH_KV, api.LEADER, api.OBSERVE),
         *(api.AUTH_STATUS, api.USER_GET, api.USER_LIST, api.ROLE_GET, api.ROLE_LIST, api.LIST_CERTIFICATES),
-        *(api.TIMES, api.AUTHORS, api.INSPECT, api.LIST_QUOTAS),
+        *(api.TIMES, api.AUTHORS, api.CHANGES, api.INSPECT, api.LIST_QUOTAS),
     )
 )
 # Methods that are answered when their log entry has been applied, and before the next one is.

@@ -542,6 +542,12 @@ class Config:
         "Path to the audit log, or - for standard output. It contains one line of JSON for each change, login and "
         "denied request, and never contains values or passwords.",
     )
+    history_authors: bool = _users(
+        types.BOOL,
+        "Store the user who has made each change, and show the name to everyone who can read a changed key. Use the "
+        "same setting on all members.",
+        default="true",
+    )
     # This is a LogLevel, whose constants have no static type.
     log_level: Any = _monitoring(_LOG_LEVEL, "Minimum log level.", default="info")
     log_outputs: tuple[str, ...] = _monitoring(

@@ -38,6 +38,7 @@ _READS: Final = frozenset(
         methods.LEASE_LEASES,
         methods.TIMES,
         methods.AUTHORS,
+        methods.CHANGES,
         methods.LEADER,
         methods.OBSERVE,
     )

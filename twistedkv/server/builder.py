@@ -280,6 +280,7 @@ def _build_state(
     loaded.v2.hub.limit(host.slicer.size)
     loaded.v2.hub.history.fit_quota(host.config.quota_backend_bytes)
     applier = applier_type.of(loaded)
+    applier.records_authors = host.config.history_authors
     connect_tokens(applier, tokens)
     cluster_clock = ClusterClock(storage.member_id, applier.membership, host.wall_s, host.monotonic_s)
     times = TimeRecorder(applier.store, cluster_clock.second, cluster_clock.is_prompt)

@@ -27,7 +27,7 @@ from twistedkv.raft.messages import SnapshotMeta
 from twistedkv.scheduling.slices import Steps
 from twistedkv.state.auth.caller import identified
 from twistedkv.state.auth.checks import PermissionChecker, auth_field
-from twistedkv.state.auth.store import AuthStore
+from twistedkv.state.auth.store import ROOT, AuthStore
 from twistedkv.state.cluster.certificates import CertificateRegistry
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import (
@@ -197,6 +197,7 @@ class Applier:
         self.feature_level = feature_level
         self.registry = registry or CertificateRegistry()
         self.quotas = quotas or QuotaStore()
+        self.records_authors = True
         self.series = ""  # The series is empty until an entry sets it.
         self.checks = PermissionChecker(self.auth, lessor)
         self._downgrade_observers: list[Callable[[], object]] = []
@@ -248,7 +249,8 @@ class Applier:
     def apply(self, request: InternalRaftRequest | pb.PutRequest | Transaction) -> _Applied:
         """Apply one request.
 
-        Puts and transactions need no ``InternalRaftRequest`` around them, unless :attr:`is_restricted` is true.
+        Puts and transactions need no ``InternalRaftRequest`` around them, unless :attr:`is_restricted` is true or they
+        have a message.
 
         A request that may be large returns steps, of which the last one makes the change. Nothing else may be applied
         until then.
@@ -257,7 +259,8 @@ class Applier:
             KVError: the request was refused; nothing has changed.
             MustStopError: a later release of twistedkv has written the entry.
         """
-        self.revision_before = self.store.revision
+        store = self.store
+        self.revision_before, store.origin = store.revision, None
         executor = self.executor
         if type(request) is pb.PutRequest:
             return executor.put(request)
@@ -270,7 +273,11 @@ class Applier:
             put = request.put
             if self.auth.enabled:
                 header = request.header
-                self.checks.put(identified(header.username, header.auth_revision), put)
+                user = header.username
+                self.checks.put(identified(user, header.auth_revision), put)
+                self._set_origin(user, put.message)
+            elif put.message:
+                self._set_origin("", put.message)
             return executor.put(put)
         if self.auth.enabled:
             self.checks.entry(request)
@@ -352,6 +359,11 @@ class Applier:
         ):
             raise MemoryFullError if self.alarms.for_memory else NoSpaceError
 
+    def _set_origin(self, user: str, message: bytes = b"", continues: int = 0) -> None:
+        author = user if self.records_authors else ""
+        if author or message or continues:
+            self.store.origin = author, message, continues
+
     def _txn(self, txn: Transaction) -> Steps[ApplyResult]:
         if txn.has_revision and self.feature_level < RANGES_CHECKED_BY_ALL:
             return self._txn_of_older_member(txn)
@@ -387,9 +399,12 @@ class Applier:
     # --- the kinds of entries ----------------------------------------------------------------------
 
     def _apply_txn(self, entry: InternalRaftRequest) -> Steps[ApplyResult]:
-        return self._txn(Transaction.of(entry.txn))
+        txn = entry.txn
+        self._set_origin(entry.header.username, txn.message, txn.continues)
+        return self._txn(Transaction.of(txn))
 
     def _delete(self, entry: InternalRaftRequest) -> _Applied:
+        self._set_origin(entry.header.username, entry.delete_range.message)
         return self.executor.delete(entry.delete_range)
 
     def _grant(self, entry: InternalRaftRequest) -> ApplyResult:
@@ -400,6 +415,8 @@ class Applier:
 
     def _revoke(self, entry: InternalRaftRequest) -> Steps[ApplyResult]:
         lease_id = entry.lease_revoke.ID
+        if entry.header.username != ROOT:  # The leader revokes an expired lease as root.
+            self._set_origin(entry.header.username)
         revision = yield from self.executor.delete_keys(self.lessor.get(lease_id).keys)
         self.lessor.revoke(lease_id)
         self.store.record(Bucket.LEASES, record_key(lease_id), None)

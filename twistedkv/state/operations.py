@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from twistedkv import errors
 from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from twistedkv.state.keyset import KeySet
+from twistedkv.storage.origins import MAX_MESSAGE_BYTES
 
 # The maximum number of multi-key ranges and deletes in a transaction and its inner ones. Each takes up to 60 KB on
 # every member while the entry is applied. With the default of --max-txn-ops, only a transaction with three levels can
@@ -86,6 +87,13 @@ def check_delete(request: DeleteRangeRequest) -> None:
     """Check a delete request."""
     if not request.key:
         raise errors.EmptyKeyError
+
+
+def check_message(message: bytes) -> None:
+    """Check the message of a put, a delete or a transaction."""
+    if len(message) > MAX_MESSAGE_BYTES or message.decode(errors="ignore").encode() != message:
+        text = f"twistedkv: a message must be UTF-8 text of at most {MAX_MESSAGE_BYTES:,} bytes"
+        raise errors.RPCError(errors.Code.INVALID_ARGUMENT, text)
 
 
 def check_lengths(request: TxnRequest, max_ops: int) -> int:

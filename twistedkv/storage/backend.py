@@ -63,6 +63,14 @@ class RevisionTime(NamedTuple):
     second: int  # The Unix time, which is higher than in the previous RevisionTime.
 
 
+class OriginRecord(NamedTuple):
+    """The authors and the message of consecutive main revisions; see :mod:`twistedkv.storage.origins`."""
+
+    last: int
+    first: int
+    data: bytes
+
+
 class Bucket(Enum):
     """The tables of (key, value) records, named after etcd's bbolt buckets that hold the same data.
 
@@ -93,9 +101,11 @@ class Batch:
     records: MutableMapping[tuple[Bucket, bytes], bytes | None] = field(default_factory=dict)
     # The times ascend like the rows. Only a TimedBackend stores them.
     times: list[RevisionTime] = field(default_factory=list)
+    # These ascend, too. Only an AuthoredBackend stores them.
+    origins: list[OriginRecord] = field(default_factory=list)
 
     def __bool__(self) -> bool:
-        return bool(self.rows or self.records or self.times)
+        return bool(self.rows or self.records or self.times or self.origins)
 
 
 class Size(NamedTuple):

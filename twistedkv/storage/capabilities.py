@@ -2,6 +2,8 @@
 
 ========================  ==========================================================================================
 :class:`TimedBackend`     the times of revisions; all of its methods or none
+:class:`AuthoredBackend`  the authors and messages of revisions; :class:`FindsOrigins` reads many in one query
+:class:`FindsChanges`     the latest changes of some keys, for ``tkv history --prefix``, without reading all others
 :class:`PagedBackend`     old revisions without their values; all of its methods or none
 :class:`SizedBackend`     pages that are limited by bytes; any of its methods
 :class:`FindsPrevious`    the previous pairs of many events in one query
@@ -22,8 +24,10 @@ from inspect import isfunction
 from typing import Annotated, Any, Final, NamedTuple, get_args, get_type_hints
 
 from twistedkv.storage.backend import Backend, DatabaseFiles, PagedBackend, RevisionTime, TimedBackend
+from twistedkv.storage.changes import FindsChanges
 from twistedkv.storage.lookups import FindsRows
 from twistedkv.storage.optional import Exposes
+from twistedkv.storage.origins import AuthoredBackend, FindsOrigins
 from twistedkv.storage.paging import SizedBackend
 from twistedkv.storage.previous import FindsPrevious
 from twistedkv.storage.wal.base import WALStorage
@@ -109,4 +113,14 @@ def declared_in(*classes: type) -> dict[str, Exposes]:
     return declared
 
 
-OPTIONAL: Final = declared_in(TimedBackend, PagedBackend, SizedBackend, FindsPrevious, FindsRows, Capabilities)
+OPTIONAL: Final = declared_in(
+    TimedBackend,
+    AuthoredBackend,
+    FindsOrigins,
+    FindsChanges,
+    PagedBackend,
+    SizedBackend,
+    FindsPrevious,
+    FindsRows,
+    Capabilities,
+)

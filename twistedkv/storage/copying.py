@@ -8,6 +8,7 @@ from typing import Final
 
 from twistedkv.storage.backend import MAX_MAIN, Backend, Batch, Bucket, RevisionRow, TimedBackend, last_of, main_of
 from twistedkv.storage.mvcc.store import META_REVISION
+from twistedkv.storage.origins import AuthoredBackend
 from twistedkv.storage.paging import scan_page
 
 OnRow = Callable[[int, int], None]  # A progress callback, which gets the revision reached so far and the last revision.
@@ -27,15 +28,15 @@ def copy_database(source: Backend, target: Backend, progress: OnRow) -> bytes:
     Returns:
         The hash of what was read, to be compared with :func:`hash_database` of the target.
     """
-    content = _Content(source, progress, with_times=isinstance(target, TimedBackend))
+    content = _Content(source, progress, target)
     target.replace(content.batches())
     target.sync()
     return content.digest()
 
 
-def hash_database(backend: Backend, progress: OnRow, with_times: bool = True) -> bytes:
-    """The SHA-256 of all records, rows and times. It does not depend on the kind of database."""
-    content = _Content(backend, progress, with_times)
+def hash_database(backend: Backend, progress: OnRow, target: Backend | None = None) -> bytes:
+    """The SHA-256 of the content, or of the part that ``target`` can store. It is the same in each kind of database."""
+    content = _Content(backend, progress, target)
     for _ in content.batches():
         pass
     return content.digest()
@@ -54,10 +55,10 @@ def is_empty(backend: Backend) -> bool:
 class _Content:
     """Reads a whole database in a fixed order, and hashes it."""
 
-    def __init__(self, backend: Backend, progress: OnRow, with_times: bool = True) -> None:
+    def __init__(self, backend: Backend, progress: OnRow, target: Backend | None = None) -> None:
         self._backend = backend
         self._progress = progress
-        self._with_times = with_times
+        self._target = backend if target is None else target
         self._hash = sha256()
 
     def digest(self) -> bytes:
@@ -76,8 +77,10 @@ class _Content:
             yield Batch([RevisionRow(*row[:-1], bool(row[-1])) for row in rows])
             self._progress(main_of(rows[-1].revision), last)
             rows = scan_page(self._backend, rows[-1].revision + 1, _LAST, _ROWS_AT_A_TIME).rows
-        if self._with_times and isinstance(self._backend, TimedBackend):
+        if isinstance(self._target, TimedBackend) and isinstance(self._backend, TimedBackend):
             yield from self._times(self._backend)
+        if isinstance(self._target, AuthoredBackend) and isinstance(self._backend, AuthoredBackend):
+            yield from self._origins(self._backend)
 
     def _records(self, bucket: Bucket) -> Iterator[Batch]:
         records = self._backend.records(bucket)
@@ -97,6 +100,13 @@ class _Content:
             self._hash.update(b"".join(starmap(_TIME.pack, times)))
             yield Batch(times=times)
             times = backend.scan_times(times[-1].revision + 1, MAX_MAIN, _TIMES_AT_A_TIME)
+
+    def _origins(self, backend: AuthoredBackend) -> Iterator[Batch]:
+        first = 0
+        while records := backend.scan_origins(first, MAX_MAIN, _ROWS_AT_A_TIME):
+            self._hash.update(b"".join(b"%d %d %b" % record for record in records))
+            yield Batch(origins=records)
+            first = records[-1].last + 1
 
 
 def _encode(row: RevisionRow) -> bytes:

@@ -11,9 +11,11 @@ from sortedcontainers import SortedDict
 
 from twistedkv.storage.backend import (
     FROM_KEY,
+    MAX_MAIN,
     BackendError,
     Batch,
     Bucket,
+    OriginRecord,
     RevisionRow,
     RevisionTime,
     Size,
@@ -35,6 +37,7 @@ class MemoryBackend:
         self._by_key: SortedDict[bytes, list[int]] = SortedDict()  # Each key's revisions, ascending. No list is empty.
         self._records: dict[Bucket, dict[bytes, bytes]] = {bucket: {} for bucket in Bucket}
         self._times: SortedDict[int, int] = SortedDict()  # The seconds by revision. Both ascend.
+        self._origins: SortedDict[int, OriginRecord] = SortedDict()  # By their last revisions.
         self._data_bytes = 0
         self._held_bytes = 0  # The maximum of _data_bytes since the last defragmentation.
 
@@ -60,6 +63,7 @@ class MemoryBackend:
             else:
                 self._records[bucket][key] = value
         self._times.update(batch.times)
+        self._origins.update((record.last, record) for record in batch.origins)
         self._held_bytes = max(self._held_bytes, self._data_bytes)
 
     def replace(self, batches: Iterable[Batch]) -> None:
@@ -67,7 +71,7 @@ class MemoryBackend:
         new = MemoryBackend()
         for batch in batches:
             new.write(batch)
-        self._revisions, self._rows, self._by_key = new._revisions, new._rows, new._by_key
+        self._revisions, self._rows, self._by_key, self._origins = new._revisions, new._rows, new._by_key, new._origins
         self._records, self._times, self._data_bytes = new._records, new._times, new._data_bytes
         self._held_bytes = max(self._held_bytes, self._data_bytes)
 
@@ -115,6 +119,8 @@ class MemoryBackend:
         self._revisions[start : start + len(examined)] = kept
         if examined:
             self._drop_times(main_of(after), main_of(examined[-1].revision))
+        for row in examined:
+            self._drop_origins(main_of(row.revision))
         return len(examined) - len(kept), examined[-1].revision if examined else 0
 
     def compact_replaced(self, revision: int, after: int, limit: int) -> tuple[int, int]:
@@ -125,6 +131,7 @@ class MemoryBackend:
                 self._delete(replaced)
                 del self._revisions[bisect_left(self._revisions, replaced.revision)]
                 self._drop_times(main_of(replaced.revision), main_of(replaced.revision))
+                self._drop_origins(main_of(replaced.revision))
                 deleted += 1
         return deleted, examined[-1].revision if examined else 0
 
@@ -146,6 +153,9 @@ class MemoryBackend:
         for revision in list(self._times.irange(first)):
             del self._times[revision]
         self._times.update(times)
+
+    def scan_origins(self, first: int, last: int, limit: int) -> list[OriginRecord]:
+        return [self._origins[main] for main in islice(self._origins.irange(first, last), limit)]
 
     def size(self) -> Size:
         """The bytes of all keys and values: their maximum since the last :meth:`defragment`, and now."""
@@ -198,6 +208,11 @@ class MemoryBackend:
         for revision, following in pairwise(self._times.keys()[max(start - 1, 0) : end + 1]):
             if not self._has_rows(revision, following):
                 del self._times[revision]
+
+    def _drop_origins(self, main: int) -> None:
+        for record in self.scan_origins(main, MAX_MAIN, 1):
+            if not self._has_rows(record.first, record.last + 1):
+                del self._origins[record.last]
 
     def _dropped(self, row: RevisionRow, last: int) -> bool:
         """Whether compaction up to packed revision ``last`` drops this row, which must not be newer."""

@@ -18,6 +18,7 @@ class Exposes(Enum):
     COLUMNS = auto()  # It returns KeyColumns, whose lengths include the overhead of encryption.
     PREVIOUS_ROWS = auto()  # It returns PreviousRows, whose lengths include the overhead of encryption.
     FOUND_ROWS = auto()  # It returns FoundRows, whose values have to be decrypted.
+    ORIGINS = auto()  # It returns OriginRecords, whose data has to be decrypted.
     RAW_VALUES = auto()  # It exposes values in a way that cannot be wrapped, so an encrypted member uses the default.
 
 

@@ -5,6 +5,7 @@ The first byte of a pair's key tells the kind:
 - ``b``, the name of a bucket and the hash of a key: a record.
 - ``c``: the last revision that a compaction has examined. Up to it, each key has at most one row, which is a put.
 - ``k``, the name of a key and a revision: the index by key. The newest revision comes first, and the value is empty.
+- ``o`` and a main revision: the first revision and the data of the origins that end with it.
 - ``t`` and a main revision: the second of a time. The newest time comes first.
 - ``u`` and a second: the main revision of the same time.
 - ``v`` and a revision: a row. These pairs are the last ones, so that new rows are added at the end.
@@ -24,6 +25,7 @@ from twistedkv.storage.backend import (
     BackendError,
     Batch,
     Bucket,
+    OriginRecord,
     RevisionRow,
     RevisionTime,
     last_of,
@@ -172,6 +174,10 @@ class OrderedBackend(ABC):
             times = _times_after(txn, earlier.second if earlier else 0)
             return list(islice(takewhile(lambda time: time.revision <= last, times), limit))
 
+    def scan_origins(self, first: int, last: int, limit: int) -> list[OriginRecord]:
+        with self.transaction() as txn:
+            return list(islice(takewhile(lambda record: record.last <= last, _origins_from(txn, first)), limit))
+
 
 def _put(txn: OrderedTransaction, batch: Batch) -> None:
     for row in batch.rows:
@@ -187,6 +193,8 @@ def _put(txn: OrderedTransaction, batch: Batch) -> None:
     for time in batch.times:
         txn.put(_name_of_time(time.revision), _NUMBER.pack(time.second))
         txn.put(_name_of_second(time.second), _NUMBER.pack(time.revision))
+    for record in batch.origins:
+        txn.put(_name_of_origins(record.last), _NUMBER.pack(record.first) + record.data)
 
 
 def _delete(txn: OrderedTransaction, keys: dict[int, bytes], last: int) -> None:
@@ -196,6 +204,16 @@ def _delete(txn: OrderedTransaction, keys: dict[int, bytes], last: int) -> None:
         txn.delete(_name_in_index(key, revision))
     for main in {main_of(revision) for revision in keys if revision <= last}:
         _drop_times(txn, main, main)
+    for main in set(map(main_of, keys)):
+        record = next(_origins_from(txn, main), None)
+        if record and not _has_rows(txn, record.first, record.last):
+            txn.delete(_name_of_origins(record.last))
+
+
+def _origins_from(txn: OrderedTransaction, main: int) -> Iterator[OriginRecord]:
+    """The records that end with this main revision or a later one."""
+    for name, value in takewhile(lambda pair: pair[0].startswith(b"o"), txn.items(_name_of_origins(main))):
+        yield OriginRecord(_NUMBER.unpack_from(name, 1)[0], _NUMBER.unpack_from(value)[0], value[_NUMBER.size :])
 
 
 def _between(txn: OrderedTransaction, first: int, last: int) -> Iterator[RevisionRow]:
@@ -268,6 +286,10 @@ def _name_in_index(key: bytes, revision: int) -> bytes:
 
 def _name_of_time(main: int) -> bytes:
     return b"t" + _NUMBER.pack(_LAST - main)
+
+
+def _name_of_origins(main: int) -> bytes:
+    return b"o" + _NUMBER.pack(main)
 
 
 def _name_of_second(second: int) -> bytes:

@@ -66,6 +66,35 @@ class UpgradeTests(CommandCase):
             self.assertEqual(times(member)[:1], stored[member.name])
         self.assertEqual({times(member)[-1] for member in cluster.members}, {times(first)[-1]})
 
+    def test_messages_through_upgrade_and_rollback(self) -> None:
+        """A member has the messages of the changes that it has applied with this release, whoever proposed them."""
+        cluster = self.cluster_of(*[EarlierProcess] * 3)
+        cluster.start()
+        first, *_, last = cluster.members
+
+        def put(message: str) -> None:
+            self.server = last
+            self.tkv("put", "key", "value", f"--message={message}")
+            cluster.wait_until_equal()
+
+        def messages(member: ServerProcess) -> list[str | None]:
+            self.server = member
+            return [each.get("message") for each in self.tkv_json("history", "--prefix", "key")][::-1]
+
+        put("before")
+        for member in cluster.members:
+            member.upgrade()
+            put(member.name)
+        self.assertEqual(messages(first), [None, "m1", "m2", "m3"])
+        self.assertEqual(messages(last), [None, None, None, "m3"])
+        first.stop()
+        first.is_upgraded = False
+        first.start()
+        put("rolled back")
+        first.upgrade()
+        put("again")
+        self.assertEqual(messages(first), [None, "m1", "m2", "m3", None, "again"])
+
     def test_rollback(self) -> None:
         """One member after the other goes back to the earlier release with its data, and no write is lost."""
         cluster = self.cluster_of(*[EarlierProcess] * 3)

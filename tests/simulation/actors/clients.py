@@ -5,6 +5,7 @@ before the request. All operations on a key are also recorded, and checked for l
 """
 
 from typing import Any
+from zlib import crc32
 
 from tests.simulation.actors.actor import Actor
 from tests.simulation.checks.history import Attempt
@@ -63,7 +64,9 @@ class SimulatedClient(Actor):
     async def _put(self, key: bytes) -> None:
         value = self._new_value()
         attempt = Attempt(self._history, OperationKind.PUT, key, value, None)
-        response = await self._ask(PUT, PutRequest(key=key, value=value, prev_kv=True), attempt)
+        response = await self._ask(
+            PUT, PutRequest(key=key, value=value, prev_kv=True, message=_message(value)), attempt
+        )
         revision = response.header.revision
         shown = [response.prev_kv] if response.HasField("prev_kv") else []
         attempt.answered(revision, changed=True, seen=self._seen(key, shown))
@@ -72,7 +75,7 @@ class SimulatedClient(Actor):
 
     async def _delete(self, key: bytes) -> None:
         attempt = Attempt(self._history, OperationKind.DELETE, key, None, None)
-        response = await self._ask(DELETE_RANGE, DeleteRangeRequest(key=key, prev_kv=True), attempt)
+        response = await self._ask(DELETE_RANGE, DeleteRangeRequest(key=key, prev_kv=True, message=b"gone"), attempt)
         revision = response.header.revision
         deleted = bool(response.deleted)
         attempt.answered(revision, changed=deleted, seen=self._seen(key, response.prev_kvs))
@@ -91,6 +94,7 @@ class SimulatedClient(Actor):
             compare=[compare],
             success=[RequestOp(request_put=PutRequest(key=key, value=value))],
             failure=[RequestOp(request_range=RangeRequest(key=key))],
+            message=_message(value),
         )
         response = await self._ask(TXN, request, attempt)
         revision = response.header.revision
@@ -166,3 +170,8 @@ class SimulatedClient(Actor):
         events = self._truth.events_of(revision)
         if not any(event.key == key and event.value == value for event in events):
             raise Violation(f"{self._name} was told that {key!r} became {value!r} at {revision}, and there is {events}")
+
+
+def _message(value: bytes) -> bytes:
+    """The message of a write. Half of them have none."""
+    return b"%x" % crc32(value) if crc32(value) % 2 else b""

@@ -9,6 +9,7 @@ from typing import Any
 from tests.simulation.actors.connection import Connection
 from tests.simulation.actors.tenants import audit_all
 from tests.simulation.checks.identity import check_identity
+from tests.simulation.checks.origins import check_origins
 from tests.simulation.checks.restores import why_not_backed_up
 from tests.simulation.checks.secrecy import check_secrecy
 from tests.simulation.checks.times import check_times
@@ -134,6 +135,7 @@ async def judge(world: Any) -> None:
     if len(set(hashes.values())) != 1:
         raise Violation(f"HashKV differs: {hashes}")
     await check_times(world)
+    await check_origins(world)
     world.history.check()
     world.tenures.check()
     if world.plan.quotas:

@@ -16,7 +16,6 @@ from tests.support.protocols.calls import RecordedCall
 from twistedkv.api.access import AccessControl
 from twistedkv.api.interceptor import Interceptor
 from twistedkv.api.services.builder import OnDenied, all_methods, key_methods, reader_of, response_headers
-from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.services.rangestream import RangeStreamService
 from twistedkv.api.v2.site import OnAnswered, V2Site, v2_site
 from twistedkv.api.v2.stats import V2Stats
@@ -94,7 +93,6 @@ class ServingMember:
 
     Args:
         members: of the cluster. The first one is the real member; :class:`PlayedPeers` answers for the others.
-        find_authors: searches the audit log.
         options: named like the flags, with ``_`` instead of ``-``.
     """
 
@@ -103,7 +101,6 @@ class ServingMember:
         *members: MemberInfo,
         clock: Clock | None = None,
         on_denied: OnDenied | None = None,
-        find_authors: FindAuthors | None = None,
         **options: str,
     ) -> None:
         members = members or (started(ME),)
@@ -119,7 +116,7 @@ class ServingMember:
         self.applier, self.backend, self.hub = member.state.applier, self.station.backend, member.requests.hub
         self.store, self.lessor, self.header = self.applier.store, self.applier.lessor, member.cluster.header
         self.node = member.wal.node
-        self._build_services(on_denied, find_authors)
+        self._build_services(on_denied)
         member.start()
         self.turn()
         self.lead()
@@ -130,7 +127,7 @@ class ServingMember:
                 self.turn()
         self._v2_from = self.node.log.last_index + 1
 
-    def _build_services(self, on_denied: OnDenied | None, find_authors: FindAuthors | None) -> None:
+    def _build_services(self, on_denied: OnDenied | None) -> None:
         member, clock = self.member, self.member.reactor
         self.threads = Threads()
         self.passwords = PasswordHasher(self.threads, QUICK)
@@ -167,7 +164,6 @@ class ServingMember:
             tokens=self.tokens,
             certificates=certificates.methods,
             delete_user=certificates.delete_user,
-            find_authors=find_authors,
         )
         workloads = WorkloadAccess(self.applier.auth, list)
         first_checks = [workloads.check] if member.config.workload_ca_file else []

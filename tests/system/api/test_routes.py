@@ -40,7 +40,15 @@ _FOR_USERS = {
 }
 # LeaseLeases is missing, because it needs the permissions for the keys of all leases.
 _FOR_OWNERS = {
-    *("KV/Range", "KV/RangeStream", "KV/Put", "KV/DeleteRange", "KV/Txn", "Watch/Watch", "History/Authors"),
+    *(
+        "KV/Range",
+        "KV/RangeStream",
+        "KV/Put",
+        "KV/DeleteRange",
+        "KV/Txn",
+        "Watch/Watch",
+    ),
+    *("History/Authors", "History/Changes"),
     *("Lease/LeaseRevoke", "Lease/LeaseKeepAlive", "Lease/LeaseTimeToLive", "Lock/Lock", "Lock/Unlock"),
     *("Election/Campaign", "Election/Proclaim", "Election/Leader", "Election/Observe", "Election/Resign"),
     *("Auth/UserGet", "Auth/RoleGet"),

@@ -1,4 +1,4 @@
-"""The authors of changes, of which each member's audit log has a part."""
+"""The authors and messages of changes, with real members and commands."""
 
 import shutil
 from concurrent.futures import ThreadPoolExecutor
@@ -15,10 +15,8 @@ class AuthorTests(CommandCase):
     not_preset = (AUTHENTICATION,)
 
     def test_contended_key(self) -> None:
-        """Of users who compete for a key, history names those who won, unless their member is down."""
+        """Of users who compete for a key, history names those who won, also if their member is down."""
         cluster = self.cluster_of(*[TwistedkvProcess] * 3, options=["--bcrypt-cost=4"])
-        for each in cluster.members:
-            each.options += (f"--audit-log={self.directory / each.name}.audit",)
         cluster.start()
         self.server = cluster.members[0]
         clients = {user: self.client(member) for user, member in zip(_USERS, cluster.members, strict=True)}
@@ -50,22 +48,18 @@ class AuthorTests(CommandCase):
         )  # in a pipe
         cluster.members[2].stop()
         known = {(each["value"], each.get("author")) for each in self.tkv_json(*command)}
-        self.assertEqual(known, {("root", "root"), ("ann", "ann"), ("bob", None)})
+        self.assertEqual(known, {("root", "root"), ("ann", "ann"), ("bob", "bob")})
 
     def test_restore(self) -> None:
-        """The line of a change that a restore has undone does not name the author of the next one, however soon."""
-        audited = [f"--audit-log={self.directory / 'audit'}"]
-        (server,) = (self.server,) = self.start(TwistedkvProcess, options=audited)
+        """A backup has the messages. That of a change that a restore has undone is not given to the next one."""
+        (server,) = (self.server,) = self.start(TwistedkvProcess)
+        self.tkv("put", "k", "saved", "--message=first")
         self.tkv("snapshot", "save", "backup")
-        self.put_all({"k": "lost"})
+        self.tkv("put", "k", "lost", "--message=undone")
         server.stop()
         shutil.rmtree(data := server.directory / "data")
         urls = f"--initial-cluster=m1={server.peer_url}", f"--initial-advertise-peer-urls={server.peer_url}"
         self.tkv("snapshot", "restore", "backup", f"--data-dir={data}", "--name=m1", "--bump-revision=0", *urls)
-        for options in ((), tuple(audited)):
-            server.options = options
-            server.start()
-            self.put_all({"k": "new"})
-            found = self.tkv_json("history", "k")
-            server.stop()
-        self.assertEqual([each.get("author") for each in found], [None, "twistedkv-client"])
+        server.start()
+        self.tkv("put", "k", "new")
+        self.assertEqual([each.get("message") for each in self.tkv_json("history", "k")], ["first", None])

@@ -159,7 +159,7 @@ _SECRET_FIELDS = ("value", "password", "hashedPassword", "private_key")
 _READS = {
     *("Range", "RangeStream", "Watch", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases", "MemberList", "Status"),
     *("Hash", "HashKV", "Leader", "Observe", "AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList", "List"),
-    *("Times", "Authors", "Inspect", "Quotas/List"),
+    *("Times", "Authors", "Changes", "Inspect", "Quotas/List"),
 }
 
 

@@ -5,13 +5,14 @@ from functools import partial
 
 from twistedkv.api.access import AccessControl, Identify
 from twistedkv.api.services.auth import AuthService, DeleteUser
+from twistedkv.api.services.changes import ChangesService
 from twistedkv.api.services.cluster import ClusterService
 from twistedkv.api.services.coordination.election import election_methods
 from twistedkv.api.services.coordination.innercalls import KeyServices
 from twistedkv.api.services.coordination.lock import lock_methods
 from twistedkv.api.services.diagnosis import DiagnosisService
 from twistedkv.api.services.health import health_methods
-from twistedkv.api.services.history import AuthorsService, FindAuthors, HistoryService
+from twistedkv.api.services.history import HistoryService
 from twistedkv.api.services.kv import KVService
 from twistedkv.api.services.lease import LeaseService
 from twistedkv.api.services.maintenance import MaintenanceService
@@ -100,7 +101,6 @@ def all_methods(
     tokens: TokenProvider,
     certificates: Iterable[ServerMethod],
     delete_user: DeleteUser,
-    find_authors: FindAuthors | None = None,
     verifier: BackupVerifier | None = None,
 ) -> MethodTable:
     """All methods that a member serves. The caller creates those in ``certificates``, which use the member's files."""
@@ -129,13 +129,7 @@ def all_methods(
         part_bytes=member.config.max_request_bytes,
     )
     history = HistoryService(store=applier.store, database=database, headers=headers, reads=requests.reads)
-    authors = AuthorsService(
-        store=applier.store,
-        database=database,
-        headers=headers,
-        reader=reader,
-        find=find_authors,
-    )
+    changes = ChangesService(applier=applier, headers=headers, reader=reader, reads=requests.reads)
     diagnosis = DiagnosisService(
         headers=headers,
         links=LinkTester(member.cluster, member.host.reactor),
@@ -152,7 +146,7 @@ def all_methods(
         *_maintenance(member, headers).methods(),
         *auth.methods(),
         *history.methods(),
-        *authors.methods(),
+        *changes.methods(),
         *diagnosis.methods(),
         *quotas.service.methods(),
         *certificates,

@@ -1,38 +1,26 @@
-"""The History service, which only twistedkv has: the times and authors of revisions, and the revision at a time.
+"""History.Times, which only twistedkv has: the times of revisions, and the revision at a time."""
 
-Each member answers from its own database and audit log.
-"""
-
-from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from twisted.internet.defer import Deferred
 
-from twistedkv.api.services.reader import ReadRunner
-from twistedkv.errors import Code, CompactedError, RPCError
-from twistedkv.pb.history_pb2 import AuthorsRequest, AuthorsResponse, TimesRequest, TimesResponse
-from twistedkv.pb.methods import AUTHORS, TIMES
-from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.errors import Code, RPCError
+from twistedkv.pb.history_pb2 import TimesRequest, TimesResponse
+from twistedkv.pb.methods import TIMES
 from twistedkv.protocols.rpc import Call, ServerMethod
-from twistedkv.scheduling.slices import Steps
 from twistedkv.server.clusterclock import MAX_SKEW_S
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.replies import ResponseHeaders, replying, with_database
 from twistedkv.storage.backend import MAX_MAIN, Backend, Bucket, TimedBackend
-from twistedkv.storage.mvcc.fetching import RevisionGoneError, StorageQuery
+from twistedkv.storage.mvcc.fetching import StorageQuery
 from twistedkv.storage.mvcc.store import Store
 from twistedkv.storage.mvcc.undated import range_of, undated_in
 
 MAX_NUMBERS: Final = 5_000  # The maximum number of revisions and seconds in one request.
 _PER_CALL: Final = 250  # One database query looks up this many revisions and as many seconds, which takes about 10 ms.
-MAX_AUTHORS: Final = 1000  # The maximum number of revisions in one Authors request.
-_AUTHORS_PER_CALL: Final = 50
-
-FindAuthors = Callable[[Mapping[int, int]], Deferred[dict[int, str]]]
-"""Searches the audit log for revisions, given the second of each; see :mod:`twistedkv.api.auditsearch`."""
 
 
 class UndatedError(RPCError):
@@ -74,56 +62,6 @@ class HistoryService:
             part = TimesRequest(revisions=request.revisions[some], seconds=request.seconds[some])
             response.MergeFrom(await _ask_times(self.database, part, oldest, newest, after_write=not first))
         return header + response.SerializeToString()
-
-
-@dataclass(kw_only=True, eq=False)
-class AuthorsService:
-    """Implements History.Authors, which finds the users who made revisions.
-
-    Args:
-        find: searches the audit log; None if this member has none.
-    """
-
-    store: Store
-    database: MemberDatabase
-    headers: ResponseHeaders
-    reader: ReadRunner
-    find: FindAuthors | None
-
-    def methods(self) -> list[ServerMethod]:
-        """The methods of this service, for the method table."""
-        return [ServerMethod(AUTHORS, replying(self._authors))]
-
-    async def _authors(self, call: Call) -> bytes:
-        request = AuthorsRequest.FromString(call.message)
-        ranges = call.key_ranges = [RangeRequest(key=request.key, keys_only=True)]
-        self.reader.check(call, ranges)
-        if len(request.revisions) > MAX_AUTHORS:
-            raise RPCError(Code.INVALID_ARGUMENT, f"twistedkv: ask for at most {MAX_AUTHORS} revisions at a time")
-        header, response = self.headers.now(), AuthorsResponse()
-        if self.find is None:
-            return header
-        database, oldest, newest = self.database, max(self.store.compacted, 1), self.store.revision
-        for first in range(0, len(request.revisions), _AUTHORS_PER_CALL):
-            some = TimesRequest(revisions=request.revisions[first : first + _AUTHORS_PER_CALL])
-            times = await _ask_times(database, some, oldest, newest, after_write=not first)
-            seconds = {rev: second for rev, second in zip(some.revisions, times.seconds, strict=True) if second}
-            for revision, author in (await self.find(seconds)).items():
-                # Otherwise the permission for one key would disclose the authors of all others.
-                if await self.reader.read(call, ranges, partial(self._has_changed, request.key, revision)):
-                    response.authors[revision] = author
-        return header + response.SerializeToString()
-
-    def _has_changed(self, key: bytes, revision: int) -> Steps[bool]:
-        """Whether a revision is known to have put or deleted a key."""
-        try:
-            then = yield from self.store.range(RangeRequest(key=key, revision=revision, min_mod_revision=revision))
-            if then.total:
-                return any(then.chunks)
-            before = yield from self.store.range(RangeRequest(key=key, revision=revision - 1, count_only=True))
-        except CompactedError, RevisionGoneError:
-            return False
-        return before.total > 0
 
 
 def _ask_times(

@@ -17,7 +17,7 @@ from twistedkv.errors import Code, RPCError, TooManyOpsError
 from twistedkv.pb.encode import HeaderEncoder, prefixed
 from twistedkv.pb.methods import COMPACT, DELETE_RANGE, PUT, RANGE, TXN
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
-from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest
+from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from twistedkv.protocols.http2.limits import SMALL_BYTES
 from twistedkv.protocols.limitlog import caused_by
 from twistedkv.protocols.rpc import Call, ServerMethod
@@ -40,6 +40,7 @@ from twistedkv.state.operations import (
     Transaction,
     check_delete,
     check_lengths,
+    check_message,
     check_put,
     check_range,
     check_txn,
@@ -110,17 +111,21 @@ class KVService:
         request = InternalRaftRequest.FromString(body).put
         if self.quota.admits(put_cost(request), call):
             check_put(request)
+            decoded: PutRequest | None = request
+            if request.message:
+                check_message(request.message)
+                decoded = None  # The message is read from the entry.
             # A workload's put is checked now, because authentication may be disabled by the time it is applied.
             if self.prefixes.has_quotas or call.peer.workload:
-                self._when_room(call, request, partial(self._checked_put, call, body, request))
+                self._when_room(call, request, partial(self._checked_put, call, body, request, decoded))
             elif request.prev_kv:
                 body += header_of(call.caller)
-                self._when_room(call, request, partial(self.proposer.propose, body, call, decoded=request))
+                self._when_room(call, request, partial(self.proposer.propose, body, call, decoded=decoded))
             else:
-                self.proposer.propose(body + header_of(call.caller), call, decoded=request)
+                self.proposer.propose(body + header_of(call.caller), call, decoded=decoded)
 
-    def _checked_put(self, call: Call, body: bytes, request: PutRequest) -> None:
-        propose = partial(self.proposer.propose, body + header_of(call.caller), decoded=request)
+    def _checked_put(self, call: Call, body: bytes, request: PutRequest, decoded: PutRequest | None) -> None:
+        propose = partial(self.proposer.propose, body + header_of(call.caller), decoded=decoded)
         if self.applier.auth.enabled:
             admit = partial(self.prefixes.admit, call, request, call, propose)
             when_permitted(self.reads, call, partial(self._checks.put, call.caller, request), admit)
@@ -132,6 +137,7 @@ class KVService:
         body = prefixed(_DELETE, call.message)
         request = InternalRaftRequest.FromString(body).delete_range
         check_delete(request)
+        check_message(request.message)
         check = partial(self._checks.delete, call.caller, request)
         propose = partial(self._propose_delete, call, body, request)
         when_permitted(self.reads, call, check, partial(self._when_room, call, request, propose))
@@ -187,10 +193,15 @@ class KVService:
             return
         check_txn(request, max_ops)
         if cost or not is_read_only(request):
+            decoded: Transaction | None = request
+            if message.message or message.continues:
+                check_message(message.message)
+                decoded = None  # The message is read from the entry.
             if reads_old_revision(request):
-                body = prefixed(_TXN, nest(call.message))
+                origin = TxnRequest(message=message.message, continues=message.continues).SerializeToString()
+                body = prefixed(_TXN, nest(call.message) + origin)
                 InternalRaftRequest.FromString(body)  # Check that the entry can still be decoded with two more levels.
-            propose = partial(self._when_room, call, request, partial(self._propose_txn, call, body, request))
+            propose = partial(self._when_room, call, request, partial(self._propose_txn, call, body, request, decoded))
             if self.applier.auth.enabled:
                 when_permitted(self.reads, call, partial(self._checks.txn, call.caller, request), propose)
             else:
@@ -202,13 +213,14 @@ class KVService:
         else:
             self._when_readable(call, self._answer_txn, request)
 
-    def _propose_txn(self, call: Call, body: bytes, request: Transaction, fits: bool = False) -> None:
+    def _propose_txn(
+        self, call: Call, body: bytes, request: Transaction, decoded: Transaction | None, fits: bool = False
+    ) -> None:
         # The estimate does not know the values of old revisions.
         if not fits and self.reader.memory.limit.is_limited and (request.has_revision or self._may_not_fit(request)):
-            self._when_fitting(call, request, partial(self._propose_txn, call, body, request, fits=True))
+            self._when_fitting(call, request, partial(self._propose_txn, call, body, request, decoded, fits=True))
             return
         waiter: WriteWaiter = call
-        decoded: Transaction | None = request
         if reads_old_revision(request):
             waiter, decoded = _Unnesting(call), None
         body += header_of(call.caller)

@@ -15,7 +15,7 @@ from twistedkv.app.data.urls import canonical_storage, keeps_data, open_backend,
 from twistedkv.app.data.wal import location_in
 from twistedkv.server.integrity.check import log_mismatch
 from twistedkv.state.apply import META_APPLIED_INDEX
-from twistedkv.storage.backend import Backend, BackendError, Bucket, TimedBackend
+from twistedkv.storage.backend import Backend, BackendError, Bucket
 from twistedkv.storage.copying import OnRow, copy_database, hash_database, is_empty
 from twistedkv.storage.encryption.database import needed_keys
 from twistedkv.storage.keyring import META_ENCRYPTION, Keyring
@@ -211,7 +211,7 @@ def _accept_complete_copy(old: _Database, new: _Database, wal: _WALCopy, progres
 
 def _common_hash(old: _Database, new: _Database, progress: OnRow) -> bytes | None:
     """The hash of the data in both databases; None if they differ."""
-    digest = hash_database(old.backend, progress, with_times=isinstance(new.backend, TimedBackend))
+    digest = hash_database(old.backend, progress, new.backend)
     return digest if hash_database(new.backend, progress) == digest else None
 
 

@@ -161,14 +161,6 @@ def recorded_storage(data_dir: Path) -> str | None:
     return location.replace(_DATA_DIR, os.path.abspath(data_dir), 1) or None
 
 
-def recorded_since_s(data_dir: Path) -> float | None:
-    """When the data in ``data_dir`` was created, restored or moved; None if :func:`recorded_storage` is not known."""
-    try:
-        return (data_dir / RECORD_NAME).stat().st_mtime
-    except OSError:
-        return None
-
-
 def former_storage(data_dir: Path, url: str) -> str | None:
     """Where the member in ``data_dir`` had its data, if that is known and not ``url``."""
     recorded = recorded_storage(data_dir)

@@ -16,7 +16,6 @@ from twistedkv.api.interceptor import Interceptor
 from twistedkv.api.rest.builder import RestAPI
 from twistedkv.api.services.auth import DeleteUser
 from twistedkv.api.services.builder import all_methods
-from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.v2.site import v2_site
 from twistedkv.api.v2.stats import V2Stats
 from twistedkv.api.workloads import WorkloadAccess
@@ -43,7 +42,7 @@ class ClientPortsService(Service):
 
     Args:
         ports: the client ports, which are open already if this process has waited as a standby.
-        audit, find_authors: None without ``--audit-log``.
+        audit: None without ``--audit-log``.
         is_stopping: whether the member's stop has begun. A transfer of leadership comes before this service stops.
     """
 
@@ -57,7 +56,6 @@ class ClientPortsService(Service):
         v2_stats: V2Stats,
         tokens: TokenProvider,
         audit: AuditRecorder | None,
-        find_authors: FindAuthors | None,
         certificates: list[ServerMethod],
         verifier: BackupVerifier | None,
         delete_user: DeleteUser,
@@ -96,7 +94,6 @@ class ClientPortsService(Service):
             tokens=tokens,
             certificates=certificates,
             delete_user=delete_user,
-            find_authors=find_authors,
             verifier=verifier,
         )
         self._observer: CallObserver = audit or member.metrics

@@ -14,11 +14,10 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from twistedkv.api.audit import AuditRecorder
-from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.v2.stats import V2Stats
 from twistedkv.app.data.lastindex import LastIndex
 from twistedkv.app.data.service import StorageService
-from twistedkv.app.data.urls import record_storage, recorded_since_s
+from twistedkv.app.data.urls import record_storage
 from twistedkv.app.member.api import ClientPortsService
 from twistedkv.app.member.auditfile import AuditLogService
 from twistedkv.app.member.exposure import PortExposure
@@ -283,7 +282,7 @@ class _Assembly:
     async def serve_clients(self) -> None:
         """Open the client ports, and start the services that accompany the clients' requests."""
         tree, config, member, platform = self._tree, self._config, self._member, self._platform
-        audit, find_authors = self._add_audit_log() if config.audit_log else (None, None)
+        audit = self._add_audit_log() if config.audit_log else None
         encryption, shipping, backup, trust = data_tasks(
             member, new_worker=platform.new_worker, new_store=platform.backup_store
         )
@@ -304,7 +303,6 @@ class _Assembly:
             v2_stats=self._v2_stats,
             tokens=self._tokens,
             audit=audit,
-            find_authors=find_authors,
             certificates=self._managed.methods,
             verifier=verifier,
             delete_user=self._managed.delete_user,
@@ -347,14 +345,13 @@ class _Assembly:
         )
         return self._peers
 
-    def _add_audit_log(self) -> tuple[AuditRecorder, FindAuthors]:
+    def _add_audit_log(self) -> AuditRecorder:
         config, wall_s = self._config, self._platform.wall_s
         audit_log = AuditLogService(config.audit_log, self._platform.new_worker("audit"), self._reactor)
         self._memory.add(Part.WRITES, lambda: audit_log.unwritten_bytes)
         self._tree.add("audit-log", audit_log)
         self._metrics.include(audit_log)
-        audit = AuditRecorder(self._metrics, self._member.state.applier, audit_log.write, wall_s)
-        return audit, partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_s())
+        return AuditRecorder(self._metrics, self._member.state.applier, audit_log.write, wall_s)
 
     def _add_backup_verifier(self) -> BackupVerifier:
         verifier = BackupVerifier(

@@ -4,20 +4,17 @@ Lines that cannot be written, as on a full disk, wait like those behind a write 
 """
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
-from pathlib import Path
 from typing import Final, TextIO
 
 from prometheus_client.metrics_core import Metric
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, TimeoutError, fail, succeed
+from twisted.internet.defer import Deferred, TimeoutError, succeed
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.api.auditsearch import find_authors
-from twistedkv.errors import TooManyRequestsError
 from twistedkv.files.logs import AppendedFile, WriteError, write_all
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.metrics.primitives import single
@@ -25,7 +22,6 @@ from twistedkv.server.persistence.worker import StorageWorker
 
 # The memory limit for lines that wait to be written. It is enough for more than 100,000 changes.
 MAX_UNWRITTEN_BYTES: Final = 32 << 20
-MAX_SEARCHES: Final = 64  # The maximum number of searches that wait for the thread.
 RETRY_S: Final = 0.5
 STOP_TIMEOUT_S: Final = 5.0  # How long a stop waits for the last lines to be written.
 
@@ -56,7 +52,7 @@ class _Stream:
 
 
 class AuditLogService(Service):
-    """Keeps the audit log open. The path ``-`` is standard output. ``worker`` writes and searches the files."""
+    """Keeps the audit log open. The path ``-`` is standard output. ``worker`` writes the file."""
 
     def __init__(self, path: str, worker: StorageWorker, clock: IReactorTime) -> None:
         self._path = path
@@ -68,7 +64,6 @@ class AuditLogService(Service):
         self._rest = b""  # What the last write has left. Only the worker's thread changes it.
         self._retry: IDelayedCall | None = None
         self._writes = 0  # The number of writes that the worker has not finished.
-        self._searches = 0  # The number of searches that the worker has not finished.
         self._dropped = 0  # The number of dropped lines that were not reported in the log yet.
         self._dropped_total = 0
         self._write_error = RepeatedError()
@@ -118,20 +113,6 @@ class AuditLogService(Service):
             self._write_lines()
         return True
 
-    def find_authors(self, seconds: Mapping[int, int], created_s: float) -> Deferred[dict[int, str]]:
-        """See :func:`twistedkv.api.auditsearch.find_authors`. Fails with a KVError if too many searches wait."""
-        if self._path == _STANDARD_OUTPUT:
-            return succeed({})
-        if self._searches >= MAX_SEARCHES:
-            return fail(TooManyRequestsError())
-        self._write_lines()  # The search must see the pending lines.
-        self._searches += 1
-        # The caller gets a Deferred of its own, because a cancelled search still has its place in the worker's queue.
-        found: Deferred[dict[int, str]] = Deferred()
-        searching = self._worker.run(find_authors, Path(self._path), seconds, created_s)
-        searching.addBoth(self._searched, found)
-        return found
-
     def stopService(self) -> Deferred[None]:
         """Write the remaining lines and close the file, but wait for at most :data:`STOP_TIMEOUT_S`."""
         if not self.running:
@@ -168,10 +149,6 @@ class AuditLogService(Service):
                 "the audit log {name} is written again; it lacks {count} lines", name=self._path, count=self._dropped
             )
             self._dropped = 0
-
-    def _searched(self, result: dict[int, str] | Failure, found: Deferred[dict[int, str]]) -> None:
-        self._searches -= 1
-        found.callback(result)
 
     def _failed(self, failure: Failure) -> None:
         if failure.value is not None and self._write_error.is_new(failure.value):

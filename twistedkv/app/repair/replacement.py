@@ -74,6 +74,7 @@ class ReceivedEntries:
         memory = MemoryBackend()
         memory.write(Batch(records={(Bucket.META, name): value for name, value in marks.items()}))
         applier = OfflineApplier(memory, load_state(memory, config))
+        applier.applier.records_authors = config.history_authors
         for entry in self.entries:
             applier.apply(entry)
         applier.flush()

@@ -4,7 +4,6 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from typing import Any
 
-from twistedkv.admin.auditsearch import known_authors
 from twistedkv.client.kv.history import KeyHistory, KeyRevision
 from twistedkv.client.kv.times import known_times
 from twistedkv.console.encoding import bytes_of, numbers_of, preview_of
@@ -29,13 +28,6 @@ async def read_times(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
     """When ``revisions`` were reached, as seconds since 1970. Those that the server does not know are left out."""
     times = await known_times(session.channel, numbers_of(parameters, "revisions"))
     return {str(revision): time.timestamp() for revision, time in times.items()}
-
-
-async def read_authors(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
-    """Who changed ``key`` in ``revisions``. Those that no audit log knows are left out."""
-    key, revisions = bytes_of(parameters, "key"), numbers_of(parameters, "revisions")
-    authors = await known_authors(session.channel, key, revisions, ask_others=not session.is_certified)
-    return {str(revision): author for revision, author in authors.items()}
 
 
 def _revision_of(entry: KeyRevision) -> object:

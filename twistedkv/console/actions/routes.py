@@ -49,7 +49,6 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "access": users.check_access,
     "add-member": cluster.add_member,
     "add-user": users.add_user,
-    "authors": history.read_authors,
     "check-cluster": cluster.check_cluster,
     "compare-members": cluster.compare_members,
     "disable-instance": services.disable_instance,

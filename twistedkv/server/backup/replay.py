@@ -171,6 +171,7 @@ class _Replay:
         self._time_ms = start.time_ms
         self._offline = OfflineApplier(backend, load_state(backend, config))
         self._applier = self._offline.applier
+        self._applier.records_authors = config.history_authors
 
     @property
     def point(self) -> RestorePoint:

@@ -12,7 +12,7 @@ does not detect corrupt values. Source: etcd ``server/storage/schema``.
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from itertools import chain, islice, pairwise
+from itertools import chain, islice, pairwise, starmap
 from struct import Struct
 from typing import Final
 
@@ -42,6 +42,7 @@ from twistedkv.storage.backend import (
     SUB_MASK,
     Batch,
     Bucket,
+    OriginRecord,
     RevisionRow,
     RevisionTime,
     main_of,
@@ -73,6 +74,13 @@ TIMES: Final = "twistedkv_times"
 Each pair is a :class:`~twistedkv.storage.backend.RevisionTime`, as two big-endian numbers of 8 bytes. The first pair is
 0 and the last revision for which the bucket is complete. An etcd that was restored from our file keeps the bucket, but
 does not continue it. So if the file has a later revision, the bucket is ignored.
+"""
+
+ORIGINS: Final = "twistedkv_origins"
+"""A bucket that only twistedkv writes: the authors and messages of revisions.
+
+Each pair is an :class:`~twistedkv.storage.backend.OriginRecord`. The key is its last revision, and the value its first
+revision and its data. Both numbers are big-endian, in 8 bytes.
 """
 
 OWN: Final = "twistedkv"
@@ -235,6 +243,9 @@ class EtcdFile:
         times = self.times(max(main_of(last), compacted, 1))
         while some := list(islice(times, BATCH_ROWS)):
             yield Batch(times=some)
+        origins = starmap(_origin, self.items(ORIGINS) if with_rows and ORIGINS in self.buckets else ())
+        while records := list(islice(origins, BATCH_ROWS)):
+            yield Batch(origins=records)
         undated = self.undated
         if bump_revision:
             compacted = main_of(last) + bump_revision
@@ -402,6 +413,13 @@ def parse_rows(keys: list[bytes], values: list[bytes], before: int = 0) -> list[
         else:
             raise _corrupt(KEYS, name, "contradicts itself")
     return rows
+
+
+def _origin(key: bytes, value: bytes) -> OriginRecord:
+    last, first = (_number(ORIGINS, key.hex(), field) for field in (key, value[: NUMBER.size]))
+    if not 0 < first <= last <= MAX_MAIN:
+        raise _corrupt(ORIGINS, key, "is not a range of revisions")
+    return OriginRecord(last, first, bytes(value[NUMBER.size :]))
 
 
 def _without_key(revision: int) -> RevisionRow:

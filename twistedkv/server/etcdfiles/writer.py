@@ -5,7 +5,7 @@ at once, between two batches of writes. Revisions never change after they are wr
 small steps, with other work of the storage thread in between. Only a compaction would delete them, so it waits
 until the copy has passed its revision. If it waited for the whole copy, writes could fill the quota meanwhile.
 
-Additional buckets have the series of the cluster, and say when revisions were reached; etcd ignores them.
+Additional buckets have the series of the cluster, and the times and origins of revisions; etcd ignores them.
 
 Members send each other the v2 store as JSON, beside the file. A backup has it in the file. Either is from
 the same applied index as the rest.
@@ -30,7 +30,7 @@ from twisted.internet.task import deferLater
 from twistedkv.raft.messages import SnapshotMeta
 from twistedkv.scheduling.slices import SLICE, Steps, at_once, in_slices
 from twistedkv.server.etcdfiles.bbolt import BoltWriter
-from twistedkv.server.etcdfiles.database import KEYS, NUMBER, OWN, RECORDS, TIMES, V2_NODES
+from twistedkv.server.etcdfiles.database import KEYS, NUMBER, ORIGINS, OWN, RECORDS, TIMES, V2_NODES
 from twistedkv.server.persistence.database import MemberDatabase, MemberState
 from twistedkv.server.persistence.sweeper import CompactionSweeper
 from twistedkv.state.apply import CLUSTER_VERSION, META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED, META_SERIES
@@ -44,6 +44,7 @@ from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.mvcc.encoding import REVISION, encode_columns, revision_keys
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION
 from twistedkv.storage.mvcc.undated import undated_in, undated_records
+from twistedkv.storage.origins import AuthoredBackend
 from twistedkv.storage.paging import RowColumns, scan_columns
 from twistedkv.storage.volumes import space_text
 
@@ -69,7 +70,7 @@ class CopyKind(Enum):
 
     BACKUP = auto()
     MEMBER = auto()
-    ETCD_MEMBER = auto()  # Unlike the others, this lacks the series and the times at which revisions were reached.
+    ETCD_MEMBER = auto()  # Unlike the others, this lacks the series, and the times and origins of revisions.
 
 
 class StateCopy:
@@ -171,6 +172,8 @@ class StateCopy:
             yield from self._copy_records(name, records)
         if self._with_times and isinstance(backend, TimedBackend):  # These come first, because compactions delete them.
             yield from self._copy_times(backend)
+        if self._with_times and isinstance(backend, AuthoredBackend):
+            yield from self._copy_origins(backend)
         if (yield from self._copy_rows(backend)):
             own[b"checked"] = b""
         if self._with_times:
@@ -216,6 +219,16 @@ class StateCopy:
             revisions, seconds = (list(map(NUMBER.pack, column)) for column in zip(*times, strict=True))
             self._writer.extend(revisions, seconds)
             first = times[-1].revision + 1
+            yield
+
+    def _copy_origins(self, backend: AuthoredBackend) -> Steps[None]:
+        first = 0
+        while records := backend.scan_origins(first, self.revision, ROWS_AT_A_TIME):
+            if not first:
+                self._writer.begin(ORIGINS.encode())
+            keys = [NUMBER.pack(record.last) for record in records]
+            self._writer.extend(keys, [NUMBER.pack(record.first) + record.data for record in records])
+            first = records[-1].last + 1
             yield
 
 

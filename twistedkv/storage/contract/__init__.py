@@ -14,6 +14,7 @@ from twistedkv.storage.contract.case import EVERYTHING, put, tombstone
 from twistedkv.storage.contract.compaction import CompactionContract
 from twistedkv.storage.contract.costs import CostContract
 from twistedkv.storage.contract.durability import DurabilityContract
+from twistedkv.storage.contract.origins import OriginsContract
 from twistedkv.storage.contract.pages import PagesContract
 from twistedkv.storage.contract.ranges import RangeContract
 from twistedkv.storage.contract.records import RecordContract
@@ -33,6 +34,7 @@ class BackendContract(
     DurabilityContract,
     ReplaceContract,
     TimesContract,
+    OriginsContract,
     PagesContract,
     CostContract,
     SQLContract,

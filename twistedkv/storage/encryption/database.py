@@ -1,4 +1,4 @@
-"""Encrypts the values and credentials in any backend.
+"""Encrypts the values, their origins and the credentials in any backend.
 
 The record ``META_ENCRYPTION`` lists the keys that the member's data may be encrypted with, and ``plain`` while some of
 it may not be encrypted. A key is added in the transaction that first uses it. The other keys are removed only when no
@@ -22,6 +22,7 @@ from twistedkv.storage.backend import (
     Batch,
     Bucket,
     DamagedError,
+    OriginRecord,
     RevisionRow,
     Size,
     last_of,
@@ -35,6 +36,7 @@ from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.keyring import MARK, META_ENCRYPTION, OVERHEAD_BYTES, Keyring, MissingKeyError
 from twistedkv.storage.lookups import FoundRow, FoundRows
 from twistedkv.storage.optional import Exposes
+from twistedkv.storage.origins import AuthoredBackend
 from twistedkv.storage.paging import KeyColumns, Page, scan_page
 from twistedkv.storage.previous import PreviousRow
 
@@ -73,7 +75,7 @@ class RewritableBackend(Protocol):
         """The packed revision of the last row."""
 
     def overwrite(self, batch: Batch) -> None:
-        """Write records, and rows that exist already, in one transaction. If a server loses it, it is not repeated."""
+        """Write records, and rows and origins that exist, in one transaction. It is not repeated if it gets lost."""
 
     def erase(self, convert: Callable[[bytes], bytes]) -> bool:
         """Take one step in erasing deleted rows from the database's files. Returns whether none are left.
@@ -297,6 +299,8 @@ class EncryptedBackend:
         outdated = [row for row in page.rows if not row.tombstone and not self.keyring.is_current(row.value)]
         batch.rows = self._open_rows(outdated)
         done = page.rows[-1].revision if page.rows else progress or 0
+        if isinstance(self.inner, AuthoredBackend):
+            batch.origins = self._open_origins(self.inner.scan_origins(main_of(first), main_of(done), MAX_MAIN))
         batch.records[Bucket.META, _PROGRESS] = b"%d" % done
         database.overwrite(self._seal(batch))
         return not page.more
@@ -343,7 +347,8 @@ class EncryptedBackend:
             if bucket is Bucket.CLUSTER and key == _LEVEL:
                 key = _REAL_LEVEL
             records[bucket, key] = record
-        return Batch(self._seal_rows(batch.rows), records, batch.times)
+        origins = [each._replace(data=self.keyring.seal(each.data, _origin_place(each))) for each in batch.origins]
+        return Batch(self._seal_rows(batch.rows), records, batch.times, origins)
 
     def _seal_rows(self, rows: Iterable[RevisionRow]) -> list[RevisionRow]:
         seal = self.keyring.seal
@@ -377,6 +382,8 @@ class EncryptedBackend:
                 return partial(_converted, self._correct_previous, attribute)
             case Exposes.FOUND_ROWS:
                 return partial(_converted, self._open_found, attribute)
+            case Exposes.ORIGINS:
+                return partial(_converted, self._open_origins, attribute)
             case Exposes.RAW_VALUES:
                 return None
             case _:
@@ -394,6 +401,18 @@ class EncryptedBackend:
 
     def _open_rows(self, rows: Iterable[RevisionRow]) -> list[RevisionRow]:
         return open_rows(self.keyring, PLAIN in self.needed, rows)
+
+    def _open_origins(self, records: list[OriginRecord]) -> list[OriginRecord]:
+        """Decrypt records. One that cannot be read loses its data: release 1.5.0 skips them when it changes the key."""
+        opened = []
+        for record in records:
+            try:
+                is_plain = PLAIN in self.needed and not self.keyring.knows(record.data)
+                data = record.data if is_plain else self.keyring.open(record.data, _origin_place(record))
+            except ValueError:
+                data = b""
+            opened.append(record._replace(data=data))
+        return opened
 
     def _open_page(self, page: Page) -> Page:
         return Page(self._open_rows(page.rows), page.more)
@@ -443,6 +462,10 @@ def _readable_head(bucket: Bucket, record: bytes) -> bytes:
     *_, path_bytes = NODE.unpack_from(record)
     end: int = NODE.size + path_bytes
     return record[:end] if end <= len(record) else b""
+
+
+def _origin_place(record: OriginRecord) -> bytes:
+    return b"origins %d %d" % (record.first, record.last)
 
 
 def _record_place(bucket: Bucket, key: bytes, head: bytes) -> bytes:

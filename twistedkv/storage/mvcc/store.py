@@ -36,6 +36,7 @@ from twistedkv.storage.mvcc.ranges import PageTotals, RangeSelection, keys_neede
 from twistedkv.storage.mvcc.recentrevisions import RecentDeletions, old_keys
 from twistedkv.storage.mvcc.replaced import ReplacedPairs
 from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
+from twistedkv.storage.origins import RawOrigin, packed
 
 META_REVISION = b"revision"  # This record has the store's revision as of the last batch, in decimal.
 # This record has a revision and KeyIndex.revision_sum at that revision, in decimal. Members write it.
@@ -81,6 +82,7 @@ class Store:
     Attributes:
         trash: chunks that nothing needs any more. The owner drops them little by little.
         replaced: the owner sets this if reading the database is slow.
+        origin: who makes the next transaction and why; None if neither is known.
     """
 
     def __init__(self, index: KeyIndex, revision: int = 1, compacted: int = -1) -> None:
@@ -92,6 +94,7 @@ class Store:
         self.trash: list[Any] = []
         self.deletions = RecentDeletions(revision, self.trash)
         self.replaced: ReplacedPairs | None = None
+        self.origin: RawOrigin | None = None
         self._page_totals = PageTotals()
         self._sub = 0
         # The changes of the open transaction. They are collected only for a subscriber.
@@ -168,6 +171,8 @@ class Store:
         if self._sub:
             self.revision += 1
             self._sub = 0
+            if self.origin is not None:
+                self._origins.append((self.revision, self.origin))
             if self.subscriber is not None:
                 changes: Sequence[KeyChange] = self._changes
                 if self._later_changes:
@@ -335,6 +340,7 @@ class Store:
             batch.rows = SplicedSequence(batch.rows, self._later_rows, self.trash)  # type: ignore[assignment]
         if self._cleared:
             batch.records = ClearingRecords(batch.records, self._cleared, self.trash)
+        batch.origins = packed(self._origins)
         self._new_batch()
         return batch
 
@@ -344,6 +350,7 @@ class Store:
         self._later_rows: list[Insertion[RevisionRow]] = []  # The rows of the batch's large deletes, not yet created.
         self._later_row_count = 0  # The number of rows that these deletes count as; see DELETE_WEIGHT_ROWS.
         self._cleared: list[ClearedPrefix] = []
+        self._origins: list[tuple[int, RawOrigin]] = []  # The main revisions of the batch that have an origin.
 
     def subscribe(self, *queues: list[ChangeSet]) -> None:
         """Append the changes of each later revision to all ``queues`` of the only subscriber, the watch hub."""

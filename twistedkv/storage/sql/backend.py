@@ -36,18 +36,27 @@ from twistedkv.storage.backend import (
     MAX_MAIN,
     Batch,
     Bucket,
+    OriginRecord,
     RevisionRow,
     RevisionTime,
     Size,
     last_of,
     main_of,
 )
+from twistedkv.storage.changes import ChangeRow
 from twistedkv.storage.lookups import FoundRows
 from twistedkv.storage.mvcc.fetching import META_COMPACTED, compacted_in, read_compacted
 from twistedkv.storage.paging import PAGE_BYTES, ColumnPage, KeyColumns, Page, SizedBackend
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.checks.consistency import check_counts
-from twistedkv.storage.sql.checks.records import POSITION, check_records, read_position, read_records
+from twistedkv.storage.sql.checks.records import (
+    HAS_ORIGINS,
+    POSITION,
+    check_records,
+    read_position,
+    read_records,
+    read_sums,
+)
 from twistedkv.storage.sql.checks.rows import (
     HistoryGapCheck,
     add_checksums,
@@ -62,7 +71,9 @@ from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, disconnect, highest
 from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.sql.longkeys import restore
+from twistedkv.storage.sql.queries.changes import latest_changes
 from twistedkv.storage.sql.queries.lookups import KeyLookups
+from twistedkv.storage.sql.queries.origins import drop_unused_origins, origins_at, scan_origins
 from twistedkv.storage.sql.queries.rows import visited_columns
 from twistedkv.storage.sql.queries.sets import queries_of
 from twistedkv.storage.sql.reader import SQLReader
@@ -74,6 +85,7 @@ from twistedkv.storage.sql.schema import (
     index_rows,
     key_revisions,
     raft_log,
+    revision_origins,
     revisions,
 )
 from twistedkv.storage.sql.usage import SpaceUsage
@@ -310,8 +322,10 @@ class SQLBackend:
                     connection, bound, position, limit, usage=self._usage
                 )
                 if stop:
+                    mains = sorted(set(map(main_of, earlier)))
                     self._queries.times.drop_unused(connection, main_of(position), main_of(stop))
-                    self._queries.times.drop_unused_at(connection, sorted(set(map(main_of, earlier))))
+                    self._queries.times.drop_unused_at(connection, mains)
+                    drop_unused_origins(connection, main_of(position), main_of(stop), mains)
                     self._writer.write(connection, Batch(records={(Bucket.META, POSITION): b"%d" % stop}))
                 return deleted, stop
 
@@ -323,7 +337,9 @@ class SQLBackend:
                 step = self._queries.compaction.step(
                     connection, bound, max(after, before), limit, usage=self._usage, keeps_after=before
                 )
-                self._queries.times.drop_unused_at(connection, sorted(set(map(main_of, step.earlier))))
+                mains = sorted(set(map(main_of, step.earlier)))
+                self._queries.times.drop_unused_at(connection, mains)
+                drop_unused_origins(connection, revision, revision, mains)
                 return step.deleted, step.stop
 
     def previous_rows(self, revisions: Sequence[int]) -> dict[int, PreviousRow]:
@@ -353,6 +369,19 @@ class SQLBackend:
         with self._connected() as connection, self._transaction(connection):
             self._queries.times.drop_from(connection, first)
             self._writer.write(connection, Batch(times=times))
+
+    def scan_origins(self, first: int, last: int, limit: int) -> list[OriginRecord]:
+        with self._connected() as connection:
+            return scan_origins(connection, first, last, limit)
+
+    def origins_at(self, revisions: Sequence[int]) -> list[OriginRecord]:
+        with self._connected() as connection:
+            return origins_at(connection, revisions)
+
+    def latest_changes(self, key: bytes, end: bytes, first: int, last: int, limit: int) -> list[ChangeRow]:
+        with self._connected() as connection:
+            self._catch_up(connection, last)
+            return latest_changes(self._dialect, connection, key, end, first, last, limit)
 
     def size(self) -> Size:
         with self._connected() as connection:
@@ -387,6 +416,9 @@ class SQLBackend:
         with self._connected() as connection, self._transaction(connection):
             self._usage.subtract(connection, is_chosen, {})
             connection.execute(delete(revisions).where(is_chosen))
+            if batch.origins:
+                ends = revision_origins.c.last_revision.between(batch.origins[0].last, batch.origins[-1].last)
+                connection.execute(delete(revision_origins).where(ends))
             self._writer.write(connection, batch)
             self._usage.add(connection, is_chosen)
             self._usage.written(batch)
@@ -522,6 +554,7 @@ class SQLBackend:
                 if self._newest < known:  # A compaction never deletes the newest row.
                     self._newest = known
                     raise DatabaseChangedError(self._dialect.display_url)
+                self._drop_foreign_origins(connection)
                 update_views(connection, self._dialect)
             if self._commits is not None and is_first:
                 self._commits.committed()
@@ -530,6 +563,12 @@ class SQLBackend:
             raise
         self._connection = connection
         return connection
+
+    def _drop_foreign_origins(self, connection: Connection) -> None:
+        """Delete the origins that do not belong to the rows, because the other tables were replaced."""
+        valid = main_of(self._newest) if read_sums(self._dialect, connection)[HAS_ORIGINS] else 0
+        if scan_origins(connection, valid + 1, MAX_MAIN, 1):
+            connection.execute(delete(revision_origins).where(revision_origins.c.last_revision > valid))
 
     def _disconnect(self) -> None:
         connection, self._connection = self._connection, None

@@ -112,7 +112,7 @@ class CommitTracker:
         size = sum(len(row.key) + len(row.value) + _ROW_BYTES for row in batch.rows)
         size += sum(len(key) + len(value or b"") + _ROW_BYTES for (_, key), value in batch.records.items())
         parts = [Batch(list(rows)) for rows in in_slices(batch.rows, _PART_ROWS)]
-        self._kept.append(_Kept(self._number, [*parts, Batch([], batch.records, batch.times)], size))
+        self._kept.append(_Kept(self._number, [*parts, Batch([], batch.records, batch.times, batch.origins)], size))
         self._kept_bytes += size
         while self._kept_bytes > self._memory.scaled(KEPT_BYTES) and len(self._kept) > 1:
             self._drop_oldest()

@@ -24,6 +24,7 @@ from twistedkv.storage.sql.schema import (
     missing_keys,
     raft_log,
     raft_log_owner,
+    revision_origins,
     revision_times,
     revisions,
     stored_version,
@@ -69,8 +70,8 @@ class SQLReader:
 
     def missing_tables(self) -> list[str]:
         """The tables of this schema that do not exist. Without them, the other methods fail."""
-        if self.version >= 3:  # Later versions have the same tables.
-            return sorted(metadata.tables.keys() - self._tables)
+        if self.version >= 3:  # Later versions have the same tables. A start creates that of the origins.
+            return sorted(metadata.tables.keys() - self._tables - {revision_origins.name})
         return sorted({revisions.name, key_revisions.name, self._table_of(Bucket.META)} - self._tables)
 
     def missing_keys(self) -> list[str]:

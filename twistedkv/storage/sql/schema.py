@@ -160,7 +160,17 @@ revision_times = Table(
 )
 Index("revision_times_second", revision_times.c.second)
 
-STATE = (revisions, key_revisions, revision_times, *buckets.values())  # All tables with data of the cluster.
+# See twistedkv.storage.origins. Release 1.5.0 ignores this table, so it needs no new version of the schema.
+revision_origins = Table(
+    "revision_origins",
+    metadata,
+    Column("last_revision", BigInteger, primary_key=True, autoincrement=False),
+    Column("first_revision", BigInteger, nullable=False),
+    Column("data", LargeBinary, nullable=False),
+)
+
+# All tables with data of the cluster.
+STATE = (revisions, key_revisions, revision_times, revision_origins, *buckets.values())
 
 view_queries = Table(  # The views that twistedkv.storage.sql.views has created.
     "view_queries",
@@ -433,6 +443,8 @@ def bring_up_to_date(
     for step in range(found + 1, version + 1):
         migrations[step](connection)
         connection.execute(update(schema_version).values(version=step))
+    if not has_own_table(connection, revision_origins.name, columns_of(revision_origins)):
+        create_tables(connection, [revision_origins])
 
 
 def columns_of(table: Table) -> Iterable[str]:

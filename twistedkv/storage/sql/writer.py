@@ -1,4 +1,4 @@
-"""Turns a batch into statements: its rows, its records with their checksums, and its times.
+"""Turns a batch into statements: its rows, its records with their checksums, its times and origins.
 
 Each statement writes many rows at once. For a :class:`~twistedkv.storage.sql.dialect.DirectDialect`, it also bypasses
 SQLAlchemy's handling of parameters.
@@ -8,7 +8,7 @@ would gain little: a member that writes no rows at all handles only 15% more put
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from functools import cache
 from itertools import chain, cycle
 from operator import itemgetter
@@ -20,11 +20,11 @@ from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import Batch, Bucket, RevisionRow
 from twistedkv.storage.checksums import record_checksum, with_checksums
 from twistedkv.storage.columns import FIELDS
-from twistedkv.storage.sql.checks.records import read_sums, sum_of, sums_record
+from twistedkv.storage.sql.checks.records import HAS_ORIGINS, read_sums, sum_of, sums_record
 from twistedkv.storage.sql.deletions import clear_prefixes, insert_with_tombstones
 from twistedkv.storage.sql.dialect import Dialect, DirectDialect
 from twistedkv.storage.sql.longkeys import shorten
-from twistedkv.storage.sql.schema import buckets, revision_times, revisions
+from twistedkv.storage.sql.schema import buckets, revision_origins, revision_times, revisions
 
 # Rows or records per statement, largest first. The driver releases the interpreter lock for each statement, which costs
 # more than a row while the reactor is busy. 120 rows are 960 parameters; SQLite before 3.32 allowed 999.
@@ -58,11 +58,12 @@ class BatchWriter:
         self._portable: dict[_Statement, Executable] = {}
 
     def write(self, connection: Connection, batch: Batch) -> None:
-        """Write the rows, records and times of ``batch``, but no entries of ``key_revisions``."""
+        """Write ``batch``, but no entries of ``key_revisions``."""
         if not self._dialect.bulk_insert(connection, batch.rows):
             insert_with_tombstones(self._dialect, connection, batch.rows, self._insert_rows)
-        if batch.records:
-            self._write_records(connection, batch.records)
+        if batch.records or batch.origins:
+            self._write_records(connection, batch)
+        self._insert(connection, revision_origins, batch.origins, blobs=())
         self._insert(connection, revision_times, batch.times, blobs=())
 
     def _insert_rows(self, connection: Connection, rows: Sequence[RevisionRow]) -> None:
@@ -70,12 +71,14 @@ class BatchWriter:
             statement = _Statement(revisions, deletes=False, rows=len(group))
             self._run(connection, statement, self._dialect.flatten(with_checksums(group)))
 
-    def _write_records(self, connection: Connection, records: Mapping[tuple[Bucket, bytes], bytes | None]) -> None:
+    def _write_records(self, connection: Connection, batch: Batch) -> None:
         """Write or delete records, and update the sum of the checksums of each bucket."""
         deleted: defaultdict[Bucket, list[bytes]] = defaultdict(list)
         written: defaultdict[Bucket, list[tuple[bytes, bytes]]] = defaultdict(list)
         sums = read_sums(self._dialect, connection)
-        for (bucket, key), value in clear_prefixes(self._dialect, connection, records, sums).items():
+        if batch.origins:
+            sums[HAS_ORIGINS] = 1
+        for (bucket, key), value in clear_prefixes(self._dialect, connection, batch.records, sums).items():
             if len(key) > self._dialect.max_key_bytes:
                 deleted[bucket].append(key)  # Earlier releases stored a long key as it is if it could be compressed.
                 key, value = shorten(key, value)
@@ -156,7 +159,7 @@ class BatchWriter:
 
     def _ending(self, table: Table) -> str:
         """What follows the values of an INSERT."""
-        if table in (revisions, revision_times):  # Their rows are never replaced.
+        if table in (revisions, revision_times, revision_origins):  # Their rows are never replaced.
             return ""
         replaced = [column.name for column in table.c if column.name != "key"]
         return f" {self._dialect.or_replace(replaced)}"

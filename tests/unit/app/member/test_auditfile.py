@@ -7,15 +7,14 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.members.workers import SteppedWorker
 from twistedkv.app.member import auditfile
-from twistedkv.app.member.auditfile import MAX_SEARCHES, RETRY_S, STOP_TIMEOUT_S, AuditLogService
-from twistedkv.errors import TooManyRequestsError
+from twistedkv.app.member.auditfile import RETRY_S, STOP_TIMEOUT_S, AuditLogService
 
 LINE = b"x" * 1_000
 WRITE = os.write
@@ -155,26 +154,6 @@ class AuditLogTests(SynchronousTestCase):
         stopping = service.stopService()
         self.clock.advance(STOP_TIMEOUT_S)
         self.successResultOf(stopping)
-
-    def test_search_sees_all_lines(self) -> None:
-        """A search also finds lines that still wait for an earlier write."""
-        service = self.start()
-        service.write(LINE)
-        service.write(b'{"time":"1970-01-01T00:00:10+00:00","user":"ann","method":"KV/Put","result":"OK","revision":7}')
-        found = service.find_authors({7: 10}, 0.0)
-        self.worker.drain()
-        self.assertEqual(self.successResultOf(found), {7: "ann"})
-
-    def test_too_many_searches(self) -> None:
-        """A search counts until the thread has reached it, even if its caller has given up."""
-        service = self.start()
-        for _ in range(MAX_SEARCHES):
-            abandoned = service.find_authors({7: 10}, 0.0)
-            abandoned.cancel()
-            self.failureResultOf(abandoned, CancelledError)
-        self.failureResultOf(service.find_authors({7: 10}, 0.0), TooManyRequestsError)
-        self.worker.drain()
-        self.assertNoResult(service.find_authors({7: 10}, 0.0))
 
     def test_standard_output_that_is_no_file(self) -> None:
         """twistd and other programs replace it by an object."""

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.security.encryption import MARKER, NEW, OLD, keyring
 from tests.support.selection import slow
 from twistedkv.app.data.urls import open_backend
-from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, RevisionTime
+from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, OriginRecord, RevisionTime
 from twistedkv.storage.contract import EVERYTHING, put, tombstone
 from twistedkv.storage.copying import batches_of, hash_database
 from twistedkv.storage.encryption.database import EncryptedBackend
@@ -68,7 +68,12 @@ def random_batch(dice: Random, main: int) -> Batch:
     key = dice.choice((b"a", b"b", b"c"))
     row = tombstone(main, key) if dice.random() < 0.2 else put(main, key, MARKER + key)
     records = {(Bucket.AUTH_USERS, key): MARKER, (Bucket.CLUSTER, b"twistedkvFeatureLevel"): b"%d" % main}
-    return Batch([row], dict(dice.sample(list(records.items()), 1)), [RevisionTime(main, main)])
+    return Batch(
+        [row],
+        dict(dice.sample(list(records.items()), 1)),
+        [RevisionTime(main, main)],
+        [OriginRecord(main, main, MARKER)],
+    )
 
 
 class KeyChangeTests(SynchronousTestCase):

@@ -24,6 +24,9 @@ SUMS: Final = b"checksums"
 # there is no tombstone and at most one row of each key. Releases before 1.1 ignore the record, and only delete more, so
 # it stays true.
 POSITION: Final = b"compaction_position"
+# This name in SUMS has the value 1 once origins are written. If release 1.5.0 replaces the data, perhaps by another
+# history, it leaves ``revision_origins`` as it is, but the name is gone.
+HAS_ORIGINS: Final = "origins"
 
 _KEYS_PER_SELECT: Final = 500
 _meta = buckets[Bucket.META]

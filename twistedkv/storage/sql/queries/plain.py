@@ -55,7 +55,7 @@ FIRST_ROWS = 64  # The first query of a page reads only this many rows, because 
 SMALL_BYTES = 32 << 10  # A larger row gets a query of its own, because drivers receive all rows of a query at once.
 SPARE_ENTRIES = 6  # The first part of a page of keys has this many entries beyond the page's limit.
 GROUP_FROM = 4  # From this many entries per key on, the database selects the newest one.
-TERMS = (1, 8, 64)  # The possible numbers of terms in a statement; see _Repeated.
+TERMS = (1, 8, 64)  # The possible numbers of terms in a statement; see Repeated.
 
 _row, _entry, _time = revisions.c, key_revisions.c, revision_times.c
 _first, _last, _limit = (bindparam(name, type_=BigInteger) for name in ("first", "last", "limit"))
@@ -77,7 +77,7 @@ class _IntegerList(UserDefinedType[Sequence[int]]):
         return lambda numbers: f"({','.join(f'{number:d}' for number in numbers)})"
 
 
-class _Repeated:
+class Repeated:
     """A statement with the same term for each of many tuples of parameters, which saves round trips."""
 
     def __init__(self, names: str, term: Callable[..., Any], statement: Callable[..., Executable] = select) -> None:
@@ -103,7 +103,7 @@ class _Repeated:
         return answers
 
 
-def _scalar(value: ColumnElement[Any], *conditions: ColumnElement[bool]) -> ColumnElement[Any]:
+def scalar(value: ColumnElement[Any], *conditions: ColumnElement[bool]) -> ColumnElement[Any]:
     return select(value).where(*conditions).scalar_subquery()
 
 
@@ -111,19 +111,19 @@ def _in_span(key: ColumnElement[bytes], last: ColumnElement[int]) -> ColumnEleme
     return and_(_entry.key == key, _entry.revision <= last)
 
 
-_newest = _Repeated("k last", lambda *span: _scalar(func.max(_entry.revision), _in_span(*span)))
-_unindex = _Repeated("k last", _in_span, lambda *terms: delete(key_revisions).where(or_(*terms)))
-_count_entries = _Repeated("k last", lambda *span: _scalar(func.count(), _in_span(*span)))
-_next_row = _Repeated("first", lambda first: _scalar(func.min(_row.revision), _row.revision >= first))
-_row_between = _Repeated(
-    "first end", lambda first, end: _scalar(func.min(_row.revision), _row.revision >= first, _row.revision < end)
+_newest = Repeated("k last", lambda *span: scalar(func.max(_entry.revision), _in_span(*span)))
+_unindex = Repeated("k last", _in_span, lambda *terms: delete(key_revisions).where(or_(*terms)))
+_count_entries = Repeated("k last", lambda *span: scalar(func.count(), _in_span(*span)))
+_next_row = Repeated("first", lambda first: scalar(func.min(_row.revision), _row.revision >= first))
+row_between = Repeated(
+    "first end", lambda first, end: scalar(func.min(_row.revision), _row.revision >= first, _row.revision < end)
 )
-_time_before = _Repeated("last", lambda last: _scalar(func.max(_time.revision), _time.revision <= last))
-_time_after = _Repeated("after", lambda after: _scalar(func.min(_time.revision), _time.revision > after))
-_second_after = _Repeated("after", lambda after: _scalar(func.min(_time.second), _time.second > after))
+_time_before = Repeated("last", lambda last: scalar(func.max(_time.revision), _time.revision <= last))
+_time_after = Repeated("after", lambda after: scalar(func.min(_time.revision), _time.revision > after))
+_second_after = Repeated("after", lambda after: scalar(func.min(_time.second), _time.second > after))
 
 
-def _among(connection: Connection, query: Query, wanted: Iterable[int | None]) -> dict[int, Any]:
+def among(connection: Connection, query: Query, wanted: Iterable[int | None]) -> dict[int, Any]:
     """The rows of ``query`` for the numbers in its parameter ``wanted``, by their first column."""
     numbers = sorted({number for number in wanted if number is not None})
     parts = (connection.execute(query, {"wanted": some}) for some in in_slices(numbers, ROWS_PER_SELECT))
@@ -244,7 +244,7 @@ class PlainKeyPages:
             newest = {_key_of(entry): entry for entry in sorted(entries, key=_revision_of)}
             entries = [entry for entry in newest.values() if _value_bytes_of(entry) != DELETED]
         shortened = [_revision_of(entry) for entry in entries if len(_key_of(entry)) >= self._head_bytes]
-        whole_keys = _among(connection, self._whole_keys, shortened)
+        whole_keys = among(connection, self._whole_keys, shortened)
         if whole_keys:
             end = _end_of(key, range_end)
             in_range = []
@@ -351,7 +351,7 @@ def _kept(connection: Connection, keys_of: Query, heads: Sequence[tuple[Any, ...
     newest = _newest.run(connection, [(key, last) for key in puts])
     replacing = {key: found for key, found in zip(puts, newest, strict=True) if (found or 0) > puts[key]}
     # An entry is a reason to drop a row only if its own row confirms it, because nothing could verify a deleted row.
-    confirming = _among(connection, keys_of, replacing.values())
+    confirming = among(connection, keys_of, replacing.values())
     if {key: revision for revision, key in confirming.values()} != replacing:
         raise DamagedError(compaction.MISMATCH)
     return {revision for key, revision in puts.items() if key not in replacing}
@@ -406,7 +406,7 @@ class PlainCompaction:
                 earlier[revision] = key
             if len(part) < count or stop == compacted:
                 break
-        if dict(_among(connection, self._keys, earlier).values()) != earlier:
+        if dict(among(connection, self._keys, earlier).values()) != earlier:
             raise DamagedError(compaction.MISMATCH)
         dropped = dict(earlier)
         if keeps_after is None:
@@ -440,9 +440,9 @@ class PlainPreviousRows:
         self._puts = select(_row.revision, ByteLength(_row.value)).where(_row.revision.in_(_wanted), ~_row.tombstone)
 
     def find(self, connection: Connection, wanted: Sequence[int]) -> dict[int, PreviousRow]:
-        later = _among(connection, self._keys, wanted)
+        later = among(connection, self._keys, wanted)
         before = _newest.run(connection, [(key, pack(main_of(revision)) - 1) for revision, key in later.values()])
-        puts = _among(connection, self._puts, before)
+        puts = among(connection, self._puts, before)
         return {revision: PreviousRow(*puts[old]) for revision, old in zip(later, before, strict=True) if old in puts}
 
 
@@ -452,7 +452,7 @@ class PlainRevisionTimes(RevisionTimes):
     def seconds(self, connection: Connection, revisions: Sequence[int]) -> list[int]:
         rows = _next_row.run(connection, [(pack(min(main, MAX_MAIN)),) for main in revisions])
         firsts = _time_before.run(connection, [(main,) for main in revisions])
-        times = _among(connection, select(revision_times).where(_time.revision.in_(_wanted)), firsts)
+        times = among(connection, select(revision_times).where(_time.revision.in_(_wanted)), firsts)
         return [
             times[first].second if first in times and row is not None and main_of(row) == main else 0
             for main, row, first in zip(revisions, rows, firsts, strict=True)
@@ -460,7 +460,7 @@ class PlainRevisionTimes(RevisionTimes):
 
     def first_after(self, connection: Connection, seconds: Sequence[int]) -> list[int]:
         later = _second_after.run(connection, [(second,) for second in seconds])
-        times = _among(connection, select(_time.second, _time.revision).where(_time.second.in_(_wanted)), later)
+        times = among(connection, select(_time.second, _time.revision).where(_time.second.in_(_wanted)), later)
         return [times[second].revision if second in times else 0 for second in later]
 
     def drop_unused(self, connection: Connection, first: int, last: int) -> None:
@@ -478,7 +478,7 @@ class PlainRevisionTimes(RevisionTimes):
         begins = sorted(set(_time_before.run(connection, [(main,) for main in revisions])) - {None})
         ends = _time_after.run(connection, [(begin,) for begin in begins])
         spans = [(begin, end) for begin, end in zip(begins, ends, strict=True) if end is not None]
-        rows = _row_between.run(connection, [(pack(begin), pack(end)) for begin, end in spans])
+        rows = row_between.run(connection, [(pack(begin), pack(end)) for begin, end in spans])
         _delete_times(connection, [begin for (begin, _), row in zip(spans, rows, strict=True) if row is None])
 
 
