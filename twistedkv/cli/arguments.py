@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import click
 
+from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.options import ANY_PATH
 
@@ -16,6 +17,9 @@ partial_name_option: Final = click.option(
     "--partial-name", is_flag=True, help="Accept a prefix that ends within a name, such as shop for shop/ and shop-eu/."
 )
 prev_kv_option: Final = click.option("--prev-kv", is_flag=True, help="Also print the previous key and value.")
+message_option: Final = click.option(
+    "-m", "--message", type=key_bytes, default="", metavar="TEXT", help="Reason for the change, kept in the history."
+)
 revision_option: Final = click.option(
     "--rev", "revision", type=int, default=0, metavar="REVISION", help="Read the data as of this revision."
 )

@@ -219,6 +219,7 @@ class Client:
         lease: GrantedLease | None = None,
         *,
         ttl_s: int | timedelta | None = None,
+        message: str | bytes = "",
     ) -> int:
         """Set a key, and return the revision of this change.
 
@@ -230,12 +231,13 @@ class Client:
         Args:
             lease: delete the key when this lease ends.
             ttl_s: delete the key after this time, unless it is put again. You cannot combine this with ``lease``.
+            message: the reason for the change, for the history; at most 1,000 bytes of UTF-8. All writes accept it.
 
         Raises:
             KVError: the write has failed. If ``code`` is ``UNAVAILABLE`` or ``DEADLINE_EXCEEDED``, it may still have
                 been applied, except after a :class:`ConnectError`.
         """
-        request = put_request(key, value, lease)
+        request = put_request(key, value, lease, message)
         putting = self.channel.unary(PUT, request) if ttl_s is None else put_expiring(self.channel, request, ttl_s)
         return (await putting).header.revision
 
@@ -247,13 +249,19 @@ class Client:
         lease: GrantedLease | None = None,
         *,
         ttl_s: int | timedelta | None = None,
+        message: str | bytes = "",
     ) -> int:
         """Like :meth:`put`, but encode the value as JSON."""
-        return await self.put(key, to_json(value), lease, ttl_s=ttl_s)
+        return await self.put(key, to_json(value), lease, ttl_s=ttl_s, message=message)
 
     @returns_deferred
     async def update(
-        self, key: str | bytes, function: Callable[[bytes | None], str | bytes], *, ttl_s: int | timedelta | None = None
+        self,
+        key: str | bytes,
+        function: Callable[[bytes | None], str | bytes],
+        *,
+        ttl_s: int | timedelta | None = None,
+        message: str | bytes = "",
     ) -> bytes:
         """Update a key with compare-and-swap: pass its value to ``function``, write the result, and return the result.
 
@@ -276,7 +284,7 @@ class Client:
         while True:
             found = await self.get(key)
             value = as_bytes(function(None if found is None else found.value))
-            if await replace_value(self.channel, as_bytes(key), found, value, ttl_s, next(attempts)):
+            if await replace_value(self.channel, as_bytes(key), found, value, ttl_s, next(attempts), as_bytes(message)):
                 return value
 
     @returns_deferred
@@ -287,25 +295,31 @@ class Client:
         default: object = None,
         *,
         ttl_s: int | timedelta | None = None,
+        message: str | bytes = "",
     ) -> Any:
         """Like :meth:`update`, for JSON. If the key does not exist, ``function`` gets ``default``."""
-        return json.loads(await self.update(key, on_json(key, function, default), ttl_s=ttl_s))
+        return json.loads(await self.update(key, on_json(key, function, default), ttl_s=ttl_s, message=message))
 
     @returns_deferred
-    async def delete(self, key: str | bytes) -> bool:
+    async def delete(self, key: str | bytes, *, message: str | bytes = "") -> bool:
         """Delete a key, and return whether it existed."""
-        return await delete_with_lease(self.channel, as_bytes(key))
+        return await delete_with_lease(self.channel, as_bytes(key), as_bytes(message))
 
     @returns_deferred
-    async def delete_prefix(self, prefix: str | bytes) -> int:
+    async def delete_prefix(self, prefix: str | bytes, *, message: str | bytes = "") -> int:
         """Delete all keys that start with ``prefix``, and return their number."""
         start, end = prefix_range(prefix)
-        response = await self.channel.unary(DELETE_RANGE, DeleteRangeRequest(key=start, range_end=end))
-        return response.deleted
+        request = DeleteRangeRequest(key=start, range_end=end, message=as_bytes(message))
+        return (await self.channel.unary(DELETE_RANGE, request)).deleted
 
     @returns_deferred
     async def txn(
-        self, when: Iterable[Compare] = (), then: Sequence[RequestOp] = (), otherwise: Sequence[RequestOp] = ()
+        self,
+        when: Iterable[Compare] = (),
+        then: Sequence[RequestOp] = (),
+        otherwise: Sequence[RequestOp] = (),
+        *,
+        message: str | bytes = "",
     ) -> Outcome:
         """Check conditions and change keys in one atomic step. :class:`Key` builds the conditions and operations.
 
@@ -314,7 +328,7 @@ class Client:
             then: the operations to execute if all conditions hold.
             otherwise: the operations to execute if a condition does not hold.
         """
-        request = TxnRequest(compare=when, success=then, failure=otherwise)
+        request = TxnRequest(compare=when, success=then, failure=otherwise, message=as_bytes(message))
         return Outcome(await self.channel.unary(TXN, request))
 
     def watch(

@@ -24,6 +24,7 @@ READS: Final = (
     methods.ROLE_LIST,
     methods.TIMES,
     methods.AUTHORS,
+    methods.CHANGES,
 )
 
 # All unary methods of etcd, by the path of their request. Authenticate is missing, because it would allow any number of

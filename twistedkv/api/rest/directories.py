@@ -62,6 +62,7 @@ class DirectoryHandler:
         delete = pb.DeleteRangeRequest(key=key, range_end=range_end)
         warning = prefix_warning(self.store, request.name)
         if request.conditions is NO_CONDITIONS:
+            delete.message = request.message
             response = await exchange.ask(DELETE_RANGE, delete)
             return _deleted(response.deleted, response.header.revision, warning)
         await exchange.catch_up(request)
@@ -72,6 +73,7 @@ class DirectoryHandler:
             key=key, range_end=range_end, target=Compare.MOD, result=Compare.LESS, mod_revision=self.store.revision + 1
         )
         txn = pb.TxnRequest(compare=[none_is_newer], success=[pb.RequestOp(request_delete_range=delete)])
+        txn.message = request.message
         outcome = await exchange.ask(TXN, txn)
         if not outcome.succeeded:
             raise precondition_failed(self.current_tag(request))

@@ -98,13 +98,15 @@ class KeyHandler:
         key = request.name
         if request.ttl_s:
             return await self._put_expiring(exchange, request, value)
-        put = pb.PutRequest(key=key, value=value)
         if request.conditions is NO_CONDITIONS:
             old_lease = self._lease_of(key)
+            put = pb.PutRequest(key=key, value=value, message=request.message)
             revision = (await exchange.ask(PUT, put)).header.revision
             is_new = self.store.index.number(key, CREATE_REVISION) == revision
         else:
-            outcome = await self._change(exchange, request, pb.RequestOp(request_put=put))
+            outcome = await self._change(
+                exchange, request, pb.RequestOp(request_put=pb.PutRequest(key=key, value=value))
+            )
             outcome.check()
             old_lease, revision, is_new = outcome.before.lease, outcome.revision, not outcome.before.version
         if old_lease:
@@ -114,13 +116,13 @@ class KeyHandler:
     async def delete(self, exchange: RestExchange, request: RestRequest) -> CompleteResponse:
         """Delete a key."""
         key = request.name
-        delete = pb.DeleteRangeRequest(key=key)
         if request.conditions is NO_CONDITIONS:
             old_lease = self._lease_of(key)
-            response = await exchange.ask(DELETE_RANGE, delete)
+            response = await exchange.ask(DELETE_RANGE, pb.DeleteRangeRequest(key=key, message=request.message))
             revision, has_existed = response.header.revision, bool(response.deleted)
         else:
-            outcome = await self._change(exchange, request, pb.RequestOp(request_delete_range=delete))
+            delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
+            outcome = await self._change(exchange, request, delete)
             outcome.check()
             old_lease, revision, has_existed = outcome.before.lease, outcome.revision, bool(outcome.before.version)
         if old_lease:
@@ -184,6 +186,7 @@ class KeyHandler:
             conditions = conditions._replace(match=(tag,))
         before = pb.RequestOp(request_range=pb.RangeRequest(key=key, keys_only=True))
         txn = pb.TxnRequest(compare=[*_compares(key, conditions), *more], success=[before, change], failure=[before])
+        txn.message = request.message
         response = await exchange.ask(TXN, txn)
         return _Outcome(response.succeeded, _pair_of(response.responses[0].response_range), response.header.revision)
 

@@ -8,6 +8,7 @@ shared:
   - &rev {$ref: "#/components/parameters/rev"}
   - &at {$ref: "#/components/parameters/at"}
   - &wait {$ref: "#/components/parameters/wait"}
+  - &message {$ref: "#/components/parameters/message"}
   - &if-match {$ref: "#/components/parameters/If-Match"}
   - &if-none-match {$ref: "#/components/parameters/If-None-Match"}
   - &last-event-id {$ref: "#/components/parameters/Last-Event-ID"}
@@ -101,6 +102,7 @@ shared:
       Conditions and `ttl` also require permission to read the key.
     parameters:
       - $ref: "#/components/parameters/ttl"
+      - *message
       - *if-match
       - *if-none-match
     requestBody: {$ref: "#/components/requestBodies/Value"}
@@ -116,7 +118,7 @@ shared:
   - &delete-key
     tags: [keys]
     summary: Delete a key
-    parameters: [*if-match, *if-none-match]
+    parameters: [*message, *if-match, *if-none-match]
     responses:
       <<: *errors
       "204": {description: The key was deleted., headers: *revision}
@@ -158,6 +160,7 @@ shared:
     parameters:
       - *prefix
       - $ref: "#/components/parameters/confirmation"
+      - *message
       - *if-match
       - *if-none-match
     responses:
@@ -308,6 +311,7 @@ paths:
       description: >-
         Runs `then` if all conditions hold, and otherwise `else`, in one atomic step.
         `If-Match` and `If-None-Match` are rejected.
+      parameters: [*message]
       requestBody:
         required: true
         content:
@@ -463,6 +467,14 @@ components:
           - {type: integer, format: int64, minimum: 1, maximum: 9000000000}
           - {type: string, pattern: "^([1-9][0-9]{0,3}d([0-9]{1,2}h)?|[1-9][0-9]{0,5}(ms|s|m|h))([0-9]{1,6}(ms|s|m)){0,3}$"}
       example: 30s
+    message:
+      name: message
+      in: query
+      description: >-
+        The reason for the change, which is stored with its revision: at most 1,000 bytes of UTF-8. A request that
+        creates no revision, such as the renewal of a TTL, stores no message.
+      schema: {type: string, maxLength: 1000}
+      example: release 42
     If-Match:
       name: If-Match
       in: header

@@ -67,6 +67,7 @@ class RestRequest(NamedTuple):
     is_recursive: bool = False
     start: bytes = b""  # The first key of the page, without the prefix.
     limit: int = DEFAULT_LIMIT
+    message: bytes = b""  # The reason for a change.
 
     @property
     def keys(self) -> tuple[bytes, bytes]:
@@ -136,6 +137,7 @@ def parse_request(path: str, query: str, allowed: Collection[str], conditions: P
         is_recursive=_switch(parameters, "recursive"),
         start=parameters.get("start", b""),
         limit=_number(parameters, "limit", MAX_LIMIT) or DEFAULT_LIMIT,
+        message=parameters.get("message", b""),
     )
 
 

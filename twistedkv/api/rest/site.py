@@ -57,18 +57,18 @@ _TOO_LARGE: Final = problem_of(RequestTooLargeError(), is_change=True).response(
 _KEY: Final[Mapping[str, tuple[str, ...]]] = {
     "GET": ("rev", "at", "wait"),
     "HEAD": ("rev", "at", "wait"),
-    "PUT": ("ttl",),
-    "DELETE": (),
+    "PUT": ("ttl", "message"),
+    "DELETE": ("message",),
 }
 _DIRECTORY: Final[Mapping[str, tuple[str, ...]]] = {
     "GET": ("recursive", "limit", "start", "rev", "at", "wait"),
     "HEAD": ("recursive", "limit", "start", "rev", "at", "wait"),
-    "DELETE": ("recursive",),
+    "DELETE": ("recursive", "message"),
 }
 _STREAM_OF_KEY: Final = ("rev", "at")
 _STREAM_OF_DIRECTORY: Final = ("recursive", "rev", "at")
 _OTHERS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
-    TXN_PATH: {"POST": ()},
+    TXN_PATH: {"POST": ("message",)},
     OPENAPI_PATH: {"GET": (), "HEAD": ()},
 }
 
@@ -135,11 +135,11 @@ class RestHandlers:
     def route(self, method: str, path: str, query: str, headers: RestHeaders, fields: HeaderFields) -> Route:
         """See :class:`_Handlers`."""
         if path == TXN_PATH:
-            parse_parameters(query, ())
+            request = _ALL_KEYS._replace(message=parse_parameters(query, _OTHERS[path][method]).get("message", b""))
             _check_body(headers)
             if headers.conditions.match is not None or headers.conditions.none_match is not None:
                 raise invalid('A transaction takes no If-Match or If-None-Match. Put its conditions into "if".')
-            handler = _RequestHandler(self.services, headers, self._txn, _ALL_KEYS, is_change=True)
+            handler = _RequestHandler(self.services, headers, self._txn, request, is_change=True)
             return Route(handler, fields, _JSON_PER_BYTE * self.max_request_bytes, _too_large)
         is_directory = path.endswith("/")
         is_stream = headers.wants_stream and method in _READS
@@ -171,7 +171,7 @@ class RestHandlers:
         return self.streams.open(exchange, request, only_head=only_head)
 
     def _txn(self, exchange: RestExchange, request: RestRequest, body: bytes) -> Work:
-        return self.transactions.answer(exchange, body)
+        return self.transactions.answer(exchange, body, request.message)
 
     def _delete(self, exchange: RestExchange, request: RestRequest, body: bytes) -> Work:
         return (self.directories if request.is_directory else self.keys).delete(exchange, request)

@@ -45,9 +45,10 @@ class TransactionHandler:
     memory: ReadMemory
     slicer: Slicer
 
-    async def answer(self, exchange: RestExchange, body: bytes) -> CompleteResponse:
-        """Run a transaction. The status is 200 whether its conditions hold or not."""
+    async def answer(self, exchange: RestExchange, body: bytes, reason: bytes) -> CompleteResponse:
+        """Run a transaction with the message ``reason``. The status is 200 whether its conditions hold or not."""
         txn = parse_transaction(body, self.max_ops)
+        txn.message = reason
         warnings = {True: self._warning(txn.success), False: self._warning(txn.failure)}
         call = await exchange.call(TXN, txn.SerializeToString())
         message, call.parts = list[Part](call.parts), ()

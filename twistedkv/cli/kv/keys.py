@@ -12,6 +12,7 @@ from twistedkv.cli.arguments import (
     consistency_option,
     exact_arguments,
     from_key_option,
+    message_option,
     partial_name_option,
     prefix_option,
     prev_kv_option,
@@ -55,9 +56,8 @@ _SORT_TARGETS: Final = {
 @prev_kv_option
 @click.option("--ignore-value", is_flag=True, help="Keep the current value.")
 @click.option("--ignore-lease", is_flag=True, help="Keep the current lease.")
-def put(
-    arguments: tuple[str, ...], lease: str, ttl: str | None, prev_kv: bool, ignore_value: bool, ignore_lease: bool
-) -> None:
+@message_option
+def put(arguments: tuple[str, ...], lease: str, ttl: str | None, **options: Any) -> None:
     """Put a key. Without VALUE, read the value from standard input.
 
     Put quotes around a value with spaces. Write "--" before a value that starts with a dash.
@@ -69,14 +69,14 @@ def put(
       tkv put maintenance on --ttl=30m
       tkv put motd < /etc/motd
     """
-    request = put_request(arguments, lease, prev_kv, ignore_value, ignore_lease)
+    request = put_request(arguments, lease, **options)
     if ttl is None:
         with with_lease_id_hint(lease):
             show_response(ask(methods.PUT, request))
         return
     from twistedkv.client.kv.expiring import put_expiring  # imports Twisted
 
-    if request.lease or ignore_lease:
+    if request.lease or request.ignore_lease:
         raise _exclusive("--ttl", "--lease" if request.lease else "--ignore-lease")
     ttl_s = 0
     with suppress(ValueError):
@@ -160,6 +160,7 @@ def get(
 @prev_kv_option
 @click.option("--range", "is_range", is_flag=True, help="Delete all keys from KEY up to RANGE_END.")
 @partial_name_option
+@message_option
 def delete(partial_name: bool, **selection: Any) -> None:
     """Delete a key or a range of keys.
 
@@ -210,7 +211,7 @@ def ask_deleting[Q: Message, R: Message](method: Method[Q, R], request: Q, prefi
 
 
 def put_request(
-    arguments: Sequence[str], lease: str, prev_kv: bool, ignore_value: bool, ignore_lease: bool
+    arguments: Sequence[str], lease: str, prev_kv: bool, ignore_value: bool, ignore_lease: bool, message: bytes
 ) -> pb.PutRequest:
     """The request for the arguments and options of ``put``."""
     usage = "put command needs 1 argument and input from stdin or 2 arguments"
@@ -234,6 +235,7 @@ def put_request(
         prev_kv=prev_kv,
         ignore_value=ignore_value,
         ignore_lease=ignore_lease,
+        message=message,
     )
 
 
@@ -288,7 +290,13 @@ def range_request(
 
 
 def delete_request(
-    arguments: Sequence[str], prefix: bool, from_key: bool, prev_kv: bool, is_range: bool, **checks: object
+    arguments: Sequence[str],
+    prefix: bool,
+    from_key: bool,
+    prev_kv: bool,
+    is_range: bool,
+    message: bytes,
+    **checks: object,
 ) -> pb.DeleteRangeRequest:
     """The request for the arguments and options of ``del``."""
     if not 1 <= len(arguments) <= 2:
@@ -298,7 +306,7 @@ def delete_request(
     if len(arguments) > 1 and not is_range:
         hint = "use one `del KEY` for each key, in quotes if it has spaces; `del --range KEY RANGE_END` deletes a range"
         raise CommandError("del with two keys requires --range", ExitStatus.BAD_ARGUMENTS, hint)
-    return pb.DeleteRangeRequest(key=key, range_end=range_end, prev_kv=prev_kv)
+    return pb.DeleteRangeRequest(key=key, range_end=range_end, prev_kv=prev_kv, message=message)
 
 
 def _key_range(arguments: Sequence[str], prefix: bool, from_key: bool) -> tuple[bytes, bytes]:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import click
 
-from twistedkv.cli.arguments import exact_arguments
+from twistedkv.cli.arguments import exact_arguments, message_option
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.connections.target import lacks_password, piped_password
 from twistedkv.cli.encoding import key_bytes
@@ -49,7 +49,8 @@ _REQUESTS: Final[dict[str, tuple[click.Command, str, Callable[..., Any]]]] = {
 @click.command(cls=Command)
 @exact_arguments("", "txn command does not accept argument")
 @click.option("-i", "--interactive", is_flag=True, help="Prompt for each list.")
-def txn(interactive: bool) -> None:
+@message_option
+def txn(interactive: bool, message: bytes) -> None:
     """Run several requests in one transaction.
 
     Reads three lists from standard input, each ended by an empty line: comparisons, the requests to run if all of them
@@ -90,6 +91,7 @@ def txn(interactive: bool) -> None:
         compare=read("compares:", parse_compare),
         success=read("success requests (get, put, del):", partial(parse_request, on_prefix=prefixes.append)),
         failure=read("failure requests (get, put, del):", partial(parse_request, on_prefix=prefixes.append)),
+        message=message,
     )
     if lacks_password(settings):  # The password may already be in the buffer of ``lines``.
         settings.password = piped_password(lines.read_bytes)
@@ -148,6 +150,8 @@ def parse_request(line: str, on_prefix: Callable[[bytes], object]) -> pb.Request
             given = context.params
             if name == "put" and len(given["arguments"]) == 1 and not given["ignore_value"]:
                 raise click.UsageError("write put KEY VALUE")  # Otherwise the following input would be the value.
+            if given.get("message"):  # The server would ignore it.
+                raise click.UsageError("a transaction has one message; write `tkv txn --message TEXT`")
             request = parser.invoke(context)
             if name == "del" and given["prefix"] and not given["partial_name"]:
                 on_prefix(request.key)

@@ -155,6 +155,7 @@ class BlockingClient:
         lease: GrantedLease | None = None,
         *,
         ttl_s: int | timedelta | None = None,
+        message: str | bytes = "",
     ) -> int:
         """Set a key, and return the revision of this change.
 
@@ -166,12 +167,13 @@ class BlockingClient:
         Args:
             lease: delete the key when this lease ends.
             ttl_s: delete the key after this time, unless it is put again. You cannot combine this with ``lease``.
+            message: the reason for the change, for the history; at most 1,000 bytes of UTF-8. All writes accept it.
 
         Raises:
             KVError: the write has failed. If ``code`` is ``UNAVAILABLE`` or ``DEADLINE_EXCEEDED``, it may still have
                 been applied, except after a :class:`ConnectError`.
         """
-        return self._run(lambda kv: kv.put(key, value, lease, ttl_s=ttl_s))
+        return self._run(lambda kv: kv.put(key, value, lease, ttl_s=ttl_s, message=message))
 
     def put_json(
         self,
@@ -180,12 +182,18 @@ class BlockingClient:
         lease: GrantedLease | None = None,
         *,
         ttl_s: int | timedelta | None = None,
+        message: str | bytes = "",
     ) -> int:
         """Like :meth:`put`, but encode the value as JSON."""
-        return self.put(key, to_json(value), lease, ttl_s=ttl_s)
+        return self.put(key, to_json(value), lease, ttl_s=ttl_s, message=message)
 
     def update(
-        self, key: str | bytes, function: Callable[[bytes | None], str | bytes], *, ttl_s: int | timedelta | None = None
+        self,
+        key: str | bytes,
+        function: Callable[[bytes | None], str | bytes],
+        *,
+        ttl_s: int | timedelta | None = None,
+        message: str | bytes = "",
     ) -> bytes:
         """Update a key with compare-and-swap: pass its value to ``function``, write the result, and return the result.
 
@@ -211,7 +219,7 @@ class BlockingClient:
             # The function runs in the caller's thread, so it may block.
             value = as_bytes(function(None if found is None else found.value))
             replace = partial(returns_deferred(replace_value), client.channel, as_bytes(key), found, value, ttl_s)
-            if thread.run(partial(replace, next(attempts))):
+            if thread.run(partial(replace, next(attempts), as_bytes(message))):
                 return value
 
     def update_json(
@@ -221,20 +229,26 @@ class BlockingClient:
         default: object = None,
         *,
         ttl_s: int | timedelta | None = None,
+        message: str | bytes = "",
     ) -> Any:
         """Like :meth:`update`, for JSON. If the key does not exist, ``function`` gets ``default``."""
-        return json.loads(self.update(key, on_json(key, function, default), ttl_s=ttl_s))
+        return json.loads(self.update(key, on_json(key, function, default), ttl_s=ttl_s, message=message))
 
-    def delete(self, key: str | bytes) -> bool:
+    def delete(self, key: str | bytes, *, message: str | bytes = "") -> bool:
         """Delete a key, and return whether it existed."""
-        return self._run(lambda kv: kv.delete(key))
+        return self._run(lambda kv: kv.delete(key, message=message))
 
-    def delete_prefix(self, prefix: str | bytes) -> int:
+    def delete_prefix(self, prefix: str | bytes, *, message: str | bytes = "") -> int:
         """Delete all keys that start with ``prefix``, and return their number."""
-        return self._run(lambda kv: kv.delete_prefix(prefix))
+        return self._run(lambda kv: kv.delete_prefix(prefix, message=message))
 
     def txn(
-        self, when: Iterable[Compare] = (), then: Sequence[RequestOp] = (), otherwise: Sequence[RequestOp] = ()
+        self,
+        when: Iterable[Compare] = (),
+        then: Sequence[RequestOp] = (),
+        otherwise: Sequence[RequestOp] = (),
+        *,
+        message: str | bytes = "",
     ) -> Outcome:
         """Check conditions and change keys in one atomic step. :class:`Key` builds the conditions and operations.
 
@@ -244,7 +258,9 @@ class BlockingClient:
             otherwise: the operations to execute if a condition does not hold.
         """
         # The caller's thread reads the arguments. A generator that uses the client would block the client's thread.
-        return Outcome(self.call(TXN, TxnRequest(compare=when, success=then, failure=otherwise)))
+        return Outcome(
+            self.call(TXN, TxnRequest(compare=when, success=then, failure=otherwise, message=as_bytes(message)))
+        )
 
     def watch(
         self, key: str | bytes = "", *, prefix: str | bytes = "", revision: int = 0, previous: bool = False

@@ -64,9 +64,9 @@ async def put_expiring(channel: Channel, request: PutRequest, ttl_s: int | timed
     return response
 
 
-async def delete_with_lease(channel: Channel, key: bytes) -> bool:
+async def delete_with_lease(channel: Channel, key: bytes, message: bytes = b"") -> bool:
     """Delete a key, and its lease if it has one of its own. Returns whether the key existed."""
-    response = await _write_with_previous(channel, DELETE_RANGE, DeleteRangeRequest(key=key))
+    response = await _write_with_previous(channel, DELETE_RANGE, DeleteRangeRequest(key=key, message=message))
     for previous in response.prev_kvs:
         await release(channel, key, previous.lease)
     return response.deleted > 0

@@ -125,9 +125,11 @@ class Key:
         return RequestOp(request_delete_range=DeleteRangeRequest(key=self.name))
 
 
-def put_request(key: str | bytes, value: str | bytes, lease: GrantedLease | None) -> PutRequest:
+def put_request(
+    key: str | bytes, value: str | bytes, lease: GrantedLease | None, message: str | bytes = ""
+) -> PutRequest:
     """The request to set a key, which is deleted with its lease."""
-    return PutRequest(key=as_bytes(key), value=as_bytes(value), lease=granted_id(lease))
+    return PutRequest(key=as_bytes(key), value=as_bytes(value), lease=granted_id(lease), message=as_bytes(message))
 
 
 class Outcome:

@@ -63,7 +63,7 @@ def on_json[T](key: str | bytes, function: Callable[[T], T], default: T) -> Call
 
 
 async def replace_value(
-    channel: Channel, key: bytes, found: KeyValue | None, value: bytes, ttl_s: int | None, attempt: int
+    channel: Channel, key: bytes, found: KeyValue | None, value: bytes, ttl_s: int | None, attempt: int, message: bytes
 ) -> bool:
     """Write a value if the key is still as it was found. If not, wait for a moment, and return False.
 
@@ -76,11 +76,11 @@ async def replace_value(
         if found is not None and found.value == value:
             return True
         put = PutRequest(key=key, value=value, ignore_lease=found is not None)
-        is_written = await _put_if_unchanged(channel, put, found)
+        is_written = await _put_if_unchanged(channel, put, found, message)
     else:
         async with new_lease(channel, key, ttl_s) as lease_id:
             put = PutRequest(key=key, value=value, lease=lease_id)
-            is_written = await _put_if_unchanged(channel, put, found, max_wait_of(ttl_s))
+            is_written = await _put_if_unchanged(channel, put, found, message, max_wait_of(ttl_s))
         if not is_written:
             await release(channel, key, lease_id)
         elif found is not None:
@@ -95,12 +95,12 @@ async def replace_value(
     return False
 
 
-async def _put_if_unchanged(channel: Channel, put: PutRequest, found: KeyValue | None, max_wait_s: float = inf) -> bool:
+async def _put_if_unchanged(
+    channel: Channel, put: PutRequest, found: KeyValue | None, message: bytes, max_wait_s: float = inf
+) -> bool:
     unchanged = Compare(key=put.key, target=Compare.MOD, mod_revision=0 if found is None else found.mod_revision)
-    response = await channel.unary(
-        TXN, TxnRequest(compare=[unchanged], success=[RequestOp(request_put=put)]), max_wait_s=max_wait_s
-    )
-    return response.succeeded
+    request = TxnRequest(compare=[unchanged], success=[RequestOp(request_put=put)], message=message)
+    return (await channel.unary(TXN, request, max_wait_s=max_wait_s)).succeeded
 
 
 def _describe(pair: KeyValue) -> str:

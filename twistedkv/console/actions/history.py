@@ -1,14 +1,20 @@
-"""The revisions of a key."""
+"""The revisions of a key, and the changes in a folder."""
 
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
-from typing import Any
+from heapq import nsmallest
+from typing import Any, Final
 
-from twistedkv.admin.auditsearch import known_authors
+from twistedkv.client.kv.changelog import ChangeEntry, Changelog
 from twistedkv.client.kv.history import KeyHistory, KeyRevision
 from twistedkv.client.kv.times import known_times
-from twistedkv.console.encoding import bytes_of, numbers_of, preview_of
+from twistedkv.console.encoding import base64_of, bytes_of, number_of, numbers_of, preview_of
 from twistedkv.console.sessions import ConsoleSession
+from twistedkv.errors import PermissionDeniedError, RPCError
+from twistedkv.pb.keys import prefix_range
+
+PAGE_ENTRIES: Final = 25  # A page of a folder's history ends with the group that reaches this number of entries.
+NAMED_KEYS: Final = 5  # An entry names this many of its keys.
 
 
 async def read_history(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
@@ -31,11 +37,31 @@ async def read_times(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
     return {str(revision): time.timestamp() for revision, time in times.items()}
 
 
-async def read_authors(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
-    """Who changed ``key`` in ``revisions``. Those that no audit log knows are left out."""
-    key, revisions = bytes_of(parameters, "key"), numbers_of(parameters, "revisions")
-    authors = await known_authors(session.channel, key, revisions, ask_others=not session.is_certified)
-    return {str(revision): author for revision, author in authors.items()}
+async def read_folder_history(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
+    """A page of the changes below ``prefix``, newest first. ``before`` is "0", or ``next`` of the previous page."""
+    prefix, before = bytes_of(parameters, "prefix"), number_of(parameters, "before", 0)
+    changelog = Changelog(session.channel, *prefix_range(prefix), before)
+    changes: list[object] = []
+    try:
+        async with aclosing(changelog.groups()) as groups:
+            async for group in groups:
+                changes += map(_change_of, group)
+                if len(changes) >= PAGE_ENTRIES:
+                    return {"changes": changes, "next": str(min(entry.first_revision for entry in group))}
+    except PermissionDeniedError as error:
+        raise RPCError(error.code, "a folder's history needs the permission to read all of its keys") from None
+    return {"changes": changes, "compacted": changelog.compacted}
+
+
+def _change_of(entry: ChangeEntry) -> object:
+    return {
+        "revisions": [str(revision) for revision in sorted({entry.first_revision, entry.revision})],
+        "time": entry.time.timestamp() if entry.time else 0,
+        "author": entry.author,
+        "message": entry.message,
+        "keys": [{"name": base64_of(key), "change": entry.keys[key]} for key in nsmallest(NAMED_KEYS, entry.keys)],
+        "count": len(entry.keys),
+    }
 
 
 def _revision_of(entry: KeyRevision) -> object:
@@ -43,6 +69,8 @@ def _revision_of(entry: KeyRevision) -> object:
     return {
         "revision": str(pair.mod_revision),
         "time": entry.time.timestamp() if entry.time else 0,
+        "author": entry.author,
+        "message": entry.message,
         "change": entry.change,
         "bytes": len(pair.value),
         "preview": preview_of(pair.value),

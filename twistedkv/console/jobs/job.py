@@ -96,9 +96,9 @@ class PlanJob:
         self._stop_reason: str | None = None  # This is None until the job is told to stop.
         self._running: Deferred[None] | None = None
 
-    def start(self, plan: Plan, on_ended: Callable[[PlanJob], None]) -> None:
+    def start(self, plan: Plan, message: bytes, on_ended: Callable[[PlanJob], None]) -> None:
         """Apply the plan. Each call to the cluster has a time limit, so the job ends even if the cluster is down."""
-        self._running = Deferred.fromCoroutine(self._run(PlanExecutor(self._channel, plan), on_ended))
+        self._running = Deferred.fromCoroutine(self._run(PlanExecutor(self._channel, plan, message=message), on_ended))
 
     def stop(self, problem: str = "") -> None:
         """Stop after the current transaction."""

@@ -79,7 +79,7 @@ class JobRegistry:
         self._resources.plans.mark_idle(claim, drop)
         return plan_id
 
-    def apply(self, plan_id: str) -> PlanJob:
+    def apply(self, plan_id: str, message: bytes = b"") -> PlanJob:
         """Start the job of a plan, unless that has been done, and return it.
 
         Raises:
@@ -97,14 +97,14 @@ class JobRegistry:
         job = PlanJob(self._channel, plan_id, preview.subject, preview.plan)
         # An empty job is not recorded, because it must not push a job that can be undone out of the list.
         if not job.count:
-            job.start(preview.plan, lambda job: None)
+            job.start(preview.plan, message, lambda job: None)
             return job
         self._make_room()
         del self._previews[plan_id]
         preview.expiry.cancel()
         self._resources.plans.mark_used(preview.claim)
         self._entries[plan_id] = _Entry(job, preview.claim)
-        job.start(preview.plan, self._ended)
+        job.start(preview.plan, message, self._ended)
         return job
 
     def latest(self) -> list[PlanJob]:

@@ -21,6 +21,7 @@ from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import Code, KVError, LeaseNotFoundError, NoSpaceError, RPCError
+from twistedkv.keyspace.plans.access import PermissionProbe
 from twistedkv.keyspace.plans.outcome import TransactionProbe
 from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Plan
 from twistedkv.pb import rpc_pb2 as pb
@@ -95,15 +96,17 @@ class PlanExecutor:
 
     Args:
         keeps_receipt: False leaves the keys out of the receipt, so that the memory does not grow with them.
+        message: the reason for the change, for the history.
 
     Attributes:
         done: the number of keys that were changed. It lacks keys that somebody else has deleted first.
     """
 
-    def __init__(self, channel: Channel, plan: Plan, *, keeps_receipt: bool = True) -> None:
+    def __init__(self, channel: Channel, plan: Plan, *, keeps_receipt: bool = True, message: bytes = b"") -> None:
         self._channel = channel
         self._plan = plan
         self._keeps_receipt = keeps_receipt
+        self._message = message
         self._granted: dict[int, int] = {}  # The IDs of the granted leases, by the time at which they end.
         self.done = 0
         self.receipt = PlanReceipt(plan.revision, plan.partners)
@@ -122,18 +125,33 @@ class PlanExecutor:
         # If no server can be reached, this fails at once, and it is certain that nothing was changed.
         count_request = pb.RangeRequest(key=plan.units.request(range(1)).compare[0].key, count_only=True)
         earlier = (await self._channel.unary(methods.RANGE, count_request)).header.revision
+        await self._check_room(count_request.key)
+        first_revision = 0
         for part in plan.parts:
             request, runs = plan.units.request(part), plan.units.runs(part)
+            request.message, request.continues = self._message, first_revision
             await self._grant_leases(request)
             commit = await self._commit(request, runs, earlier)
             # Use a later revision than that of the preview, so that a compaction since then does no harm.
-            if not receipt.last_revision:
+            if not first_revision:
+                first_revision = commit.revision
                 receipt.revision = max(commit.revision - 1, plan.revision)
             earlier = receipt.last_revision = commit.revision
             self.done += len(request.success) - len(runs)
             self._record(request)
             await self._record_runs(runs, commit)
             yield
+
+    async def _check_room(self, writable: bytes) -> None:
+        """Refuse a message that would stop the plan half way. The planner leaves no room beside a single unit."""
+        sizes = [self._plan.units.request_bytes(part) for part in self._plan.parts[1:] if len(part) == 1]
+        extra_bytes = pb.TxnRequest(message=self._message).ByteSize()
+        if (
+            sizes
+            and extra_bytes
+            and not await PermissionProbe(self._channel, 0).fits(max(sizes) + extra_bytes, writable)
+        ):
+            raise RPCError(Code.INVALID_ARGUMENT, "nothing was changed: the largest value needs a shorter message")
 
     async def _grant_leases(self, request: pb.TxnRequest) -> None:
         """Give the keys that expire their leases. Keys that expire at the same time share one."""

@@ -4,15 +4,17 @@ from collections.abc import AsyncGenerator, Mapping
 from typing import Any
 
 from twistedkv.console.actions.plans.previews import describe_omitted, describe_subject
-from twistedkv.console.encoding import parameter_of
+from twistedkv.console.encoding import bytes_of, parameter_of
 from twistedkv.console.jobs.job import JobState, PlanJob
 from twistedkv.console.sessions import ConsoleSession
 
 
 def apply_plan(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
-    """Apply the ``plan`` that a preview has shown, at most once, and follow its job."""
+    """Apply the ``plan`` that a preview has shown, at most once, with an optional ``message``, and follow its job."""
     session.check_may_change()
-    return follow(session, session.jobs.apply(parameter_of(parameters, "plan", str)))
+    return follow(
+        session, session.jobs.apply(parameter_of(parameters, "plan", str), bytes_of(parameters, "message", ""))
+    )
 
 
 def follow_job(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:

@@ -11,7 +11,7 @@ from twisted.python.failure import Failure
 from twistedkv.client.kv.history import oldest_revision
 from twistedkv.console.actions.plans.jobs import follow
 from twistedkv.console.actions.plans.previews import describe_plan
-from twistedkv.console.encoding import parameter_of
+from twistedkv.console.encoding import bytes_of, parameter_of
 from twistedkv.console.jobs.job import JobSubject
 from twistedkv.console.jobs.resources import MemoryClaim
 from twistedkv.console.sessions import ConsoleSession
@@ -36,7 +36,7 @@ class PlanRequest:
     """Handles one request of the page for a plan: makes the plan, and then previews or applies it.
 
     Args:
-        parameters: ``isPreview``, ``liveLeases`` and ``endedLeases``.
+        parameters: ``isPreview``, ``liveLeases``, ``endedLeases``, and the ``message`` if it is no preview.
 
     Raises:
         ReadOnlyError: the session may only read.
@@ -46,6 +46,7 @@ class PlanRequest:
         session.check_may_change()
         self._session = session
         self._is_preview = parameter_of(parameters, "isPreview", bool, default=False)
+        self._message = bytes_of(parameters, "message", "")
         leases = LeasePolicy(
             live=parameter_of(parameters, "liveLeases", bool, default=False),
             ended=parameter_of(parameters, "endedLeases", bool, default=False),
@@ -93,7 +94,7 @@ class PlanRequest:
         if self._is_preview:
             yield line
             return
-        async with aclosing(follow(self._session, self._session.jobs.apply(line["plan"]))) as states:
+        async with aclosing(follow(self._session, self._session.jobs.apply(line["plan"], self._message))) as states:
             async for state in states:
                 yield state
 

@@ -3,7 +3,7 @@ import { dismiss, followJob, show } from "../plans/jobs.js";
 import { mayHaveChanged, REASONS, sentence } from "../plans/words.js";
 import { follow } from "../server/api.js";
 import { Code, hasCode } from "../server/request.js";
-import { keyLabel } from "../shared/bytes.js";
+import { fromText, keyLabel } from "../shared/bytes.js";
 import { notify } from "../shared/dialogs.js";
 
 /** The server has left a key out. */
@@ -19,11 +19,13 @@ export class NotSavedError extends Error {
  * Change keys if all are as they were seen, and say so.
  * @param {{name: string, value: string | null, revision: string, lease?: string}[]} edits `value` is null to delete
  *   the key. `revision` is that of the last change that was seen, "0" if the key did not exist; then it gets `lease`.
- * @param {string} text the message if they were changed
+ * @param {string} text the notice if they were changed
+ * @param {string} message the reason, for the history
  * @returns {Promise<boolean>} false if one of them is no longer as it was seen
  */
-export async function changeIfUnchanged(edits, text) {
-  const stream = follow("edit", { edits: edits.map(({ revision, ...edit }) => ({ ...edit, seen: revision })) });
+export async function changeIfUnchanged(edits, text, message) {
+  const seen = edits.map(({ revision, ...edit }) => ({ ...edit, seen: revision }));
+  const stream = follow("edit", { edits: seen, message: fromText(message) });
   const made = await followJob(stream, (news) => show({ ...news, text })).catch((failure) => {
     if (hasCode(failure, Code.ABORTED)) return undefined;
     throw failure;
@@ -41,7 +43,8 @@ export async function changeIfUnchanged(edits, text) {
 /**
  * The same for one value.
  * @param {string} name base64 @param {string} value base64 @param {string} revision @param {string} text
+ * @param {string} message
  */
-export function putIfUnchanged(name, value, revision, text) {
-  return changeIfUnchanged([{ name, value, revision }], text);
+export function putIfUnchanged(name, value, revision, text, message) {
+  return changeIfUnchanged([{ name, value, revision }], text, message);
 }

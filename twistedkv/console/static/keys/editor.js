@@ -3,8 +3,8 @@ import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/ho
 import { messageOf, NO_RESPONSE } from "../server/request.js";
 import { useAnswer } from "../shared/answers.js";
 import { keyLabel, toText } from "../shared/bytes.js";
-import { confirm } from "../shared/dialogs.js";
-import { html } from "../shared/html.js";
+import { confirm, MessageField } from "../shared/dialogs.js";
+import { html, withValue } from "../shared/html.js";
 import { putIfUnchanged } from "./changing.js";
 import { Difference } from "./difference.js";
 import { draftOf, setDraft } from "./drafts.js";
@@ -59,6 +59,7 @@ function Form({ pair, onClose, Field, start }) {
   const [text, setText] = useState(start.text);
   const [compared, setCompared] = useState(text); // the text a moment ago: comparing long texts takes time
   const [problem, setProblem] = useState(/** @type {Problem | null} */ (null));
+  const [message, setMessage] = useState("");
   const [error, setError] = useState("");
   useEffect(() => {
     const check = async () => {
@@ -95,7 +96,7 @@ function Form({ pair, onClose, Field, start }) {
     const value = text === compared ? shown : valueFor(text);
     if (value === stored) return setCompared(text); // for example, only the indentation was edited
     try {
-      if (await putIfUnchanged(pair.key, value, base.mod_revision, `Saved ${keyLabel(pair.key)}.`)) {
+      if (await putIfUnchanged(pair.key, value, base.mod_revision, `Saved ${keyLabel(pair.key)}.`, message)) {
         close();
       } else {
         setError("Not saved: someone else has changed the key.");
@@ -135,6 +136,7 @@ function Form({ pair, onClose, Field, start }) {
     }
     <h2>What will change</h2>
     <${StoredDifference} before=${stored} after=${shown} kind=${kind} titles=${["Now", "After saving"]} />
+    <${MessageField} onInput=${withValue(setMessage)} />
     ${error && html`<p class="error" role="alert">${error}</p>`}
     <div class="actions">
       <button onClick=${close}>Cancel</button>

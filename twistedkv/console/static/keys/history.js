@@ -1,11 +1,11 @@
 // The revisions of a key, any two of them side by side, and the way back to one.
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { useFeedProblem } from "../changes/feed.js";
-import { ask, call, follow } from "../server/api.js";
+import { call, follow } from "../server/api.js";
 import { isAborted, messageOf } from "../server/request.js";
 import { useAnswer } from "../shared/answers.js";
 import { keyLabel, toText } from "../shared/bytes.js";
-import { confirm } from "../shared/dialogs.js";
+import { confirm, MessageField } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
 import { sizeLabel, timeLabel } from "../shared/labels.js";
 import { holdsSecret, Secret } from "../shared/secrets.js";
@@ -53,12 +53,7 @@ export function History({ name, pair, mayChange }) {
     })().catch((failure) => isAborted(failure) || setError(messageOf(failure)));
     return () => request.abort();
   }, [name, pair?.mod_revision, outage]);
-  // The list does not wait for the authors, because a member that is down delays them.
   const listed = revisions.slice(0, limit);
-  /** @param {AbortSignal} signal @returns {Promise<Record<string, string>>} */
-  const readAuthors = async (signal) =>
-    listed.length ? ask("authors", { key: name, revisions: listed.map((each) => each.revision) }, signal) : {};
-  const [authors = {}] = useAnswer(readAuthors, [revisions, limit]);
 
   /** @param {string} revision */
   const restore = async (revision) => {
@@ -74,11 +69,11 @@ export function History({ name, pair, mayChange }) {
     await confirm({
       title: `Restore the value of revision ${revision}?`,
       content: html`<${Comparison} name=${name} before=${now} after=${value}
-        titles=${["Now", `Revision ${revision}`]} />`,
+        titles=${["Now", `Revision ${revision}`]} /><${MessageField} />`,
       action: "Restore",
-      act: async () => {
+      act: async ({ message }) => {
         const text = `Restored ${keyLabel(name)} to the value of revision ${revision}.`;
-        if (!(await putIfUnchanged(name, value, pair?.mod_revision ?? "0", text))) {
+        if (!(await putIfUnchanged(name, value, pair?.mod_revision ?? "0", text, message))) {
           throw new Error("Not changed: someone else has changed the key in the meantime.");
         }
       },
@@ -88,7 +83,8 @@ export function History({ name, pair, mayChange }) {
   const select = (at, revision) => setChosen(at ? [chosen[0], revision] : [revision, chosen[1]]);
 
   const hasTimes = revisions.some((each) => each.time); // etcd does not record them
-  const hasAuthors = listed.some((each) => authors[each.revision]);
+  const hasAuthors = listed.some((each) => each.author);
+  const hasMessages = listed.some((each) => each.message);
   /** @param {server.Revision} each */
   const preview = (each) => html`<${Secret} name=${name} value=${each.preview} bytes=${each.bytes}
     >${toText(each.preview) ?? sizeLabel(each.bytes)}<//>`;
@@ -104,14 +100,15 @@ export function History({ name, pair, mayChange }) {
         <thead><tr>
           <th scope="col">Revision</th>${hasTimes && html`<th scope="col">Time</th>`}
           <th scope="col">Change</th>${hasAuthors && html`<th scope="col">Author</th>`}
-          <th scope="col">Value</th><td></td>
+          ${hasMessages && html`<th scope="col">Message</th>`}<th scope="col">Value</th><td></td>
         </tr></thead>
         <tbody>${listed.map(
           (each) => html`<tr key=${each.revision}>
             <td>${each.revision}</td>
             ${hasTimes && html`<td>${each.time ? timeLabel(each.time) : ""}</td>`}
             <td>${each.change}</td>
-            ${hasAuthors && html`<td class="author">${authors[each.revision]}</td>`}
+            ${hasAuthors && html`<td class="author">${each.author}</td>`}
+            ${hasMessages && html`<td class="message">${each.message}</td>`}
             <td class="preview">${each.change === "deleted" ? "" : preview(each)}</td>
             <td>${
               mayChange &&

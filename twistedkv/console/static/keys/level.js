@@ -1,6 +1,7 @@
 // A selected folder: its keys as a table, its past, and what can be done with all of it.
 import { useEffect, useState } from "preact/hooks";
 import { subscribe } from "../changes/feed.js";
+import { FolderHistory } from "../folder/history.js";
 import { Sides } from "../folder/sides.js";
 import { Table } from "../folder/table.js";
 import { Slider } from "../folder/time.js";
@@ -75,7 +76,7 @@ function useSize(name) {
 export function LevelDetail({ name, rights, start }) {
   const { size, isKey, error } = useSize(name);
   const [revision, setRevision] = useState(start);
-  const [showsTime, setShowsTime] = useState(start > 0 || !name); // "Go back in time" leads to all keys
+  const [panel, setPanel] = useState(start > 0 || !name ? "time" : ""); // "Go back in time" leads to all keys
   const [other, setOther] = useState(/** @type {string | null} */ (null)); // as typed; null unless folders are compared
   const [typed, setTyped] = useState("");
   const [filter, past, otherLabel] = [fromText(useSettled(typed)), useSettled(revision), useSettled(other)];
@@ -85,15 +86,11 @@ export function LevelDetail({ name, rights, start }) {
   const mayCopy = count > 0 && rights.mayChangeSome();
   const mayAdd = rights.mayChangeSome(name);
   const mayRemove = count > 0 && rights.mayChange(name, prefixEnd(name));
-  const toggleTime = () => {
-    setRevision(0);
-    setOther(null);
-    setShowsTime(!showsTime);
-  };
-  const toggleCompare = () => {
-    setRevision(0);
-    setShowsTime(false);
-    setOther(other === null ? "" : null);
+  /** Open a panel, or close the one that is open. @param {"time" | "history" | "compare"} chosen */
+  const toggle = (chosen, at = 0) => {
+    setRevision(at);
+    setOther(chosen === "compare" && other === null ? "" : null);
+    setPanel(chosen === panel ? "" : chosen);
   };
   const watch = () => location.assign(`#/changes/${encodeURIComponent(keyLabel(name))}`);
   /** @type {(import("../shared/menu.js").MenuItem | false)[]} */
@@ -109,6 +106,7 @@ export function LevelDetail({ name, rights, start }) {
   const beside = (prefix, at) => html`<${Sides} key=${prefix} prefix=${name} otherPrefix=${prefix}
     otherRevision=${String(at)} filter=${filter} rights=${rights} onReverted=${() => setRevision(0)} />`;
   const table = () => {
+    if (panel === "history") return html`<${FolderHistory} prefix=${name} onShow=${toggle.bind(null, "time")} />`;
     if (other === null)
       return past ? beside(name, past) : html`<${Table} prefix=${name} filter=${filter} rights=${rights} />`;
     return otherPrefix === name ? emptyState("columns", "Enter a folder to compare with.") : beside(otherPrefix, 0);
@@ -123,13 +121,14 @@ export function LevelDetail({ name, rights, start }) {
     ${error && !size && html`<p class="error" role="alert">${messageOf(error)}</p>`}
     <div class="toolbar tools">
       <input type="search" placeholder="Filter by name or value" aria-label="Filter by name or value"
-        spellcheck=${false} value=${typed} onInput=${withValue(setTyped)} />
-      ${tool("history", "Go back in time", toggleTime, showsTime)}
-      ${name && tool("columns", "Compare", toggleCompare, other !== null)}
+        spellcheck=${false} disabled=${panel === "history"} value=${typed} onInput=${withValue(setTyped)} />
+      ${tool("history", "Go back in time", () => toggle("time"), panel === "time")}
+      ${tool("list", "History", () => toggle("history"), panel === "history")}
+      ${name && tool("columns", "Compare", () => toggle("compare"), other !== null)}
       ${name && mayAdd && tool("plus", "New key here", () => createKey(keyLabel(name)))}
       <${Menu} label="More actions" items=${rarer.filter(Boolean)} />
     </div>
-    ${showsTime && html`<${Slider} prefix=${name} revision=${revision} onChange=${setRevision} />`}
+    ${panel === "time" && html`<${Slider} prefix=${name} revision=${revision} onChange=${setRevision} />`}
     ${other !== null && html`<${OtherFolder} name=${name} other=${other} onChange=${setOther} />`}
     ${(size || !error) && table()}
     ${isKey && html`<h2>Key with the same name</h2><${KeyContent} name=${name} rights=${rights} />`}

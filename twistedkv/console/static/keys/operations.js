@@ -2,7 +2,7 @@
 import { askAbout } from "../plans/confirm.js";
 import { call } from "../server/api.js";
 import { addressOf, fromText, keyLabel, typedKey } from "../shared/bytes.js";
-import { confirm } from "../shared/dialogs.js";
+import { confirm, MessageField } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
 import { looksSecret } from "../shared/secrets.js";
 import { changeIfUnchanged } from "./changing.js";
@@ -22,13 +22,15 @@ export async function createKey(start) {
       <label>Name<input name="name" value=${start} required spellcheck=${false} autofocus /></label>
       <label>Value<textarea name="value" rows="6" spellcheck=${false}></textarea></label>
       <label>Expire after <input name="ttl" type="number" min="1" class="short" /> seconds (optional)</label>
+      <${MessageField} />
     `,
     action: "Create",
     act: async (fields) => {
       const name = typedKey(fields.name);
       const lease = fields.ttl ? (await call("lease/grant", { TTL: fields.ttl })).ID : undefined;
       const edit = { name, value: fromText(fields.value), revision: "0", lease };
-      if (!(await changeIfUnchanged([edit], `Created ${keyLabel(name)}.`))) throw new Error("This key already exists.");
+      const isCreated = await changeIfUnchanged([edit], `Created ${keyLabel(name)}.`, fields.message);
+      if (!isCreated) throw new Error("This key already exists.");
       go(name);
     },
   });

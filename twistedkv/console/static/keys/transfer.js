@@ -1,7 +1,7 @@
 // Takes values to the clipboard and to files, and from files.
 import { messageOf } from "../server/request.js";
 import { fromBytes, keyLabel, toBytes } from "../shared/bytes.js";
-import { confirm, inform, notify } from "../shared/dialogs.js";
+import { confirm, inform, MessageField, notify } from "../shared/dialogs.js";
 import { saveFile } from "../shared/files.js";
 import { html } from "../shared/html.js";
 import { sizeLabel } from "../shared/labels.js";
@@ -63,11 +63,12 @@ export async function upload({ key, value: old = "", mod_revision: revision }, f
         html`<${Secret} name=${key} value=${old} isSecret=${holdsSecret(value)}
           ><${Difference} before=${before} after=${after} titles=${["Now", "File"]} /><//>`
       }
+      <${MessageField} />
     </div>`,
     action: "Replace",
-    act: async () => {
+    act: async ({ message }) => {
       const text = `Uploaded ${file.name} to ${keyLabel(key)}.`;
-      const isSaved = await putIfUnchanged(key, value, revision, text).catch((failure) => {
+      const isSaved = await putIfUnchanged(key, value, revision, text, message).catch((failure) => {
         const isRefused = failure instanceof NotSavedError && failure.reason === "too-large";
         if (!isRefused && !TOO_LARGE.test(messageOf(failure))) throw failure;
         throw new Error(`${tooLarge} The server's option --max-request-bytes sets the limit; its default is 1.5 MiB.`);

@@ -2,7 +2,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { follow } from "../server/api.js";
 import { messageOf } from "../server/request.js";
-import { notify, showDialog } from "../shared/dialogs.js";
+import { MessageField, notify, showDialog } from "../shared/dialogs.js";
 import { fieldsOf, focusOn, html } from "../shared/html.js";
 import { apply, dismiss, jobLabel, show, stop, useJobs } from "./jobs.js";
 import { Changes, Counts, LeftOut, Warning, Warnings } from "./preview.js";
@@ -130,12 +130,12 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
     }
   }, [isRunning, problem]);
 
-  /** @param {server.Plan} confirmed */
-  const run = async (confirmed) => {
+  /** @param {server.Plan} confirmed @param {string} message */
+  const run = async (confirmed, message) => {
     /** @param {{job?: string, problem?: string}} news */
     const note = (news) => setAttempt({ plan: confirmed.plan, ...news });
     note({});
-    const running = apply(confirmed, (made) => {
+    const running = apply(confirmed, message, (made) => {
       show({ ...made, text: options.describe?.(made) });
       note({ job: made.job });
     });
@@ -154,9 +154,10 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
   const submit = (event) => {
     event.preventDefault();
     if (!mayApply) return;
-    const isWrong = needsPrefix && fieldsOf(event.currentTarget).prefix !== prefix;
+    const fields = fieldsOf(event.currentTarget);
+    const isWrong = needsPrefix && fields.prefix !== prefix;
     setMistyped(isWrong);
-    if (!isWrong) run(current);
+    if (!isWrong) run(current, fields.message);
   };
   /** @param {Partial<Request>} news */
   const replan = (news) => setRequest((before) => ({ ...before, isTyped: false, ...news }));
@@ -193,6 +194,7 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
           </fieldset>`
         }
       </div>
+      <${MessageField} disabled=${isRunning} />
       ${
         needsPrefix &&
         html`<label hidden=${isRunning}>Type <code>${prefix}</code> to confirm

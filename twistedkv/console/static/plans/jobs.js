@@ -2,6 +2,7 @@
 import { useLayoutEffect, useState } from "preact/hooks";
 import { ask, follow } from "../server/api.js";
 import { Code, hasCode, messageOf } from "../server/request.js";
+import { fromText } from "../shared/bytes.js";
 import { notify } from "../shared/dialogs.js";
 import { madeLabel, mayHaveChanged } from "./words.js";
 
@@ -81,8 +82,8 @@ function lost(job, failure) {
 }
 
 /** Apply a plan that the user has confirmed. @param {server.Plan} plan @param {(made: server.Made) => void} [report] */
-export async function apply({ plan }, report) {
-  const made = await followJob(follow("apply", { plan }), report).catch((failure) => {
+export async function apply({ plan }, message = "", report = show) {
+  const made = await followJob(follow("apply", { plan, message: fromText(message) }), report).catch((failure) => {
     if (hasCode(failure, Code.UNAVAILABLE)) return null; // the request may have arrived
     throw failure;
   });

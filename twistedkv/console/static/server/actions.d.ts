@@ -12,12 +12,12 @@ declare namespace server {
       { name: string; prefixes: string[]; services: string[]; isInvited: boolean; password?: string },
       { report: string[]; token?: string; isOnlyLocal?: boolean },
     ];
-    authors: [{ key: string; revisions: string[] }, Record<string, string>];
     "check-cluster": [Empty, Finding[]];
     "compare-members": [Empty, Finding[]];
     "verify-backup": [Empty, Finding[]];
     "disable-instance": [{ service: string; address: string; reason: string }, null];
     "enable-instance": [{ service: string; address: string }, null];
+    "folder-history": [{ prefix: string; before: string }, FolderHistory];
     "has-v2-keys": [Empty, boolean];
     "v2-warning": [Empty, string];
     health: [Empty, { health: Health; members: string[] }];
@@ -50,14 +50,14 @@ declare namespace server {
 
   /** The parameters of each stream, and one of its lines. */
   interface Streams {
-    apply: [{ plan: string }, Made];
+    apply: [{ plan: string; message: string }, Made];
     "bring-back": [{ prefix: string; revision: string; lastRevision?: string; names?: string[] } & Planning, Line];
     changes: [{ after?: string; earlier?: number }, Batch | { problem: string }];
     cluster: [Empty, Partial<Cluster> & { health: Health; samples: Sample[]; isComplete: boolean }];
     copy: [{ from: string; to: string; isLevel: boolean; moves: boolean } & Planning, Line];
     defragment: [{ ids: string[] }, { id: string; size: number; newSize?: number }];
     "delete-level": [{ prefix: string } & Planning, Line];
-    edit: [{ edits: Edit[] } & Planning, Line];
+    edit: [{ edits: Edit[]; message?: string } & Planning, Line];
     deleted: [{ prefix: string; before: string }, Latest<Deletion> & { unlisted: number }];
     "earlier-changes": [{ before: string }, Latest<LatestChange>];
     "earlier-service-changes": [{ before: string }, Latest<ServiceChange>];
@@ -95,11 +95,14 @@ declare namespace server {
   type Size = { count: number; bytes: number; isExact: boolean };
   type Progress = { done: number; of: number; isReading?: boolean };
   type Preview = { revision: string; bytes: number; preview: string };
-  type Revision = Preview & { time: number; change: string };
+  type Origin = { time: number; author: string; message: string };
+  type Revision = Preview & Origin & { change: string };
   type Change = Preview & { name: string; isDeleted: boolean; isNew: boolean; lease: string };
   type Batch = { revision: string; changes: Change[]; skipped: number; skippedLeases?: string[] };
 
   // Folders
+  type FolderChange = Origin & { revisions: string[]; keys: { name: string; change: string }[]; count: number };
+  type FolderHistory = { changes: FolderChange[]; next?: string; compacted?: number };
   type Order = "name" | "value" | "changed";
   type Sides = { prefix: string; otherPrefix: string; otherRevision: string };
   type Cell = { start: string; bytes: number; revision: string; lease: string };

@@ -31,6 +31,12 @@ export async function showDialog(create) {
  *   fails, the dialog stays open and shows the error. `signal` is aborted when the user cancels.
  */
 
+/** The field `message`: the reason for a change, which the history keeps. @param {object} properties of the input */
+export function MessageField(properties) {
+  return html`<label>Message (optional)
+    <input name="message" autocomplete="off" ...${properties} /></label>`;
+}
+
 /** Ask the user to confirm an action. @param {Question} question @returns {Promise<boolean>} whether it was done */
 export function confirm(question) {
   return showDialog((close) => html`<${Dialog} ...${question} close=${close} />`);

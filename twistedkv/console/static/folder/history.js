@@ -1,0 +1,41 @@
+// The changes in a folder, newest first, with their authors and messages. An import is one entry.
+import { useState } from "preact/hooks";
+import { useJobs } from "../plans/jobs.js";
+import { sentence } from "../plans/words.js";
+import { ask } from "../server/api.js";
+import { useAnswer } from "../shared/answers.js";
+import { addressOf, keyLabel } from "../shared/bytes.js";
+import { html } from "../shared/html.js";
+import { clockLabel, countLabel } from "../shared/labels.js";
+
+/** @param {{name: string, change: string}} key */
+const changedKey = ({ name, change }) =>
+  html`<p class="key"><span class="muted">${change}</span><a href=${addressOf(name)}>${keyLabel(name)}</a></p>`;
+
+/**
+ * One page, followed by the next one if the user asks for it.
+ * @param {{prefix: string, before?: string, onShow: (revision: number) => void}} properties
+ * @returns {Markup}
+ */
+export function FolderHistory({ prefix, before = "0", onShow }) {
+  const lastJob = useJobs().findLast((each) => before === "0" && each.state !== "running")?.job;
+  const [page, error] = useAnswer((signal) => ask("folder-history", { prefix, before }, signal), [before, lastJob]);
+  const [goesOn, setGoesOn] = useState(false);
+  if (error) return html`<p class="error" role="alert">${sentence(error)}</p>`;
+  if (!page) return html`<p class="empty" role="status">Loading history…</p>`;
+  /** @param {server.FolderChange} change */
+  const entry = ({ revisions, time, author, message, keys, count }) => html`<li key=${revisions[0]}>
+    <p><button class="quiet" title="View the folder as it was" onClick=${() => onShow(Number(revisions.at(-1)))}>
+      ${revisions.length > 1 ? "Revisions" : "Revision"} ${revisions.join("–")}</button>
+      <span class="muted">${time ? clockLabel(time) : ""}</span><strong class="author">${author}</strong></p>
+    ${message && html`<p class="message">${message}</p>`}
+    ${keys.map(changedKey)}
+    ${count > keys.length && html`<p class="muted">and ${countLabel(count - keys.length, "more key")}</p>`}
+  </li>`;
+  const earlier = goesOn
+    ? html`<${FolderHistory} prefix=${prefix} before=${page.next} onShow=${onShow} />`
+    : html`<button onClick=${() => setGoesOn(true)}>Show earlier changes</button>`;
+  const end = page.compacted ? `Revisions before ${page.compacted} have been compacted.` : "The history starts here.";
+  return html`<ul class="folder-history">${page.changes.map(entry)}</ul>
+    ${page.next ? earlier : html`<p class="empty">${end}</p>`}`;
+}
