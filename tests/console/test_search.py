@@ -99,5 +99,5 @@ class AuthorTests(MemberConsoleCase, BrowserCase):
         page.get_by_role("tab", name="History").click()
         authors = page.locator(".revisions .author")
         expect(authors.first).to_have_text(MARKUP)
-        expect(authors.last).not_to_be_empty()  # the name in the certificate
+        expect(authors.last).to_be_empty()  # Authentication was not enabled yet.
         self.assertEqual([each for each in self.audited(self.audit) if "History/" in each["method"]], [])

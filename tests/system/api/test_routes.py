@@ -76,7 +76,7 @@ _CONSOLE_FOR_USERS = {
     *("check-cluster", "cluster", "compare-members", "health", "verify-backup", "has-v2-keys", "v2-warning"),
     *("leases-left", "made-changes", "quotas", "revision-at", "rights", "session", "times", "users"),
     # They leave out the keys for which the user has no permission.
-    *("authors", "changes", "earlier-changes", "latest", "search", "bring-back", "edit", "import", "restore"),
+    *("changes", "earlier-changes", "latest", "search", "bring-back", "edit", "import", "restore"),
     *("services", "service-changes", "earlier-service-changes"),
 }
 

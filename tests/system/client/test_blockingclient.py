@@ -10,7 +10,8 @@ from tests.support.servers.cases.case import ServerCase
 from tests.support.servers.launchers.cluster import until
 from tests.support.servers.launchers.processes import HANG_S, ServerProcess, TwistedkvProcess
 from twistedkv.client import BlockingClient, Change, CompactedError, Key, KVError, NotElectedError
-from twistedkv.pb.methods import COMPACT
+from twistedkv.pb.history_pb2 import ChangesRequest
+from twistedkv.pb.methods import CHANGES, COMPACT
 from twistedkv.pb.rpc_pb2 import CompactionRequest
 
 TTL_S = 2
@@ -160,6 +161,23 @@ class BlockingClientTests(ServerCase):
         )
         self.assertEqual((done.returncode, done.stderr), (0, ""))
         return done.stdout
+
+    def test_messages(self) -> None:
+        """Each write stores its message."""
+        kv = self.kv
+        writes = [
+            lambda text: kv.put("k", "1", message=text),
+            lambda text: kv.put_json("k", 2, ttl_s=60, message=text),
+            lambda text: kv.update("k", lambda old: "3", message=text),
+            lambda text: kv.update_json("k", lambda old: 4, ttl_s=60, message=text),
+            lambda text: kv.delete("k", message=text),
+            lambda text: kv.txn(then=[Key("k").put("5")], message=text),
+            lambda text: kv.delete_prefix("k", message=text),
+        ]
+        for number, write in enumerate(writes):
+            write(str(number))
+        stored = kv.call(CHANGES, ChangesRequest(key=b"k", range_end=b"l")).revisions
+        self.assertEqual([each.message for each in stored], list("6543210"))
 
     def test_keys(self) -> None:
         """Calls return their results, and raise the errors of the server."""

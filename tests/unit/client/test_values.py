@@ -1,8 +1,10 @@
 """Text and JSON, keys that expire, updates, and locks with their own lease."""
 
+from collections.abc import Callable
 from typing import Any, assert_type
 
 from tests.support.clientside.memorycluster import MemoryClusterCase
+from tests.support.members.messages import stored_messages
 from twistedkv.client import Client, ContentionError, Key, KVError
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.methods import LEASE_LEASES, LEASE_REVOKE, TXN
@@ -43,6 +45,22 @@ class ValueTests(MemoryClusterCase):
         (lease,) = self.leases()
         self.run_now(self.kv.call(LEASE_REVOKE, LeaseRevokeRequest(ID=lease)))
         self.assertIsNone(self.run_now(self.kv.get("k")))
+
+    def test_messages(self) -> None:
+        """Each write stores its message."""
+        kv = self.kv
+        writes: list[Callable[[str], Any]] = [
+            lambda text: kv.put("k", "1", message=text),
+            lambda text: kv.put_json("k", 2, ttl_s=60, message=text),
+            lambda text: kv.update("k", lambda old: "3", message=text),
+            lambda text: kv.update_json("k", lambda old: 4, ttl_s=60, message=text),
+            lambda text: kv.delete("k", message=text),
+            lambda text: kv.txn(then=[Key("k").put("5")], message=text),
+            lambda text: kv.delete_prefix("k", message=text),
+        ]
+        for number, write in enumerate(writes):
+            self.run_now(write(f"ä {number}"))
+        self.assertEqual(stored_messages(self.member), [f"ä {number}" for number in range(len(writes))])
 
     def test_contention(self) -> None:
         """No update is lost or sees a default that an earlier attempt has changed; one that always loses gives up."""

@@ -2,6 +2,8 @@
 
 from collections.abc import Callable
 
+from twisted.internet.defer import Deferred
+
 from tests.support.clientside.plans import Content, PlanCase, apply_all, batches, omitted
 from tests.support.selection import slow
 from twistedkv.errors import (
@@ -174,6 +176,41 @@ class RefusalTests(PlanCase):
         self.assertEqual(
             (self.apply(plan).done, omitted(plan)), (4, {OmissionReason.TOO_LARGE: [b"10001", b"2000000"]})
         )
+
+
+class MessageTests(PlanCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.sent: list[tuple[bytes, int]] = []
+
+        def limit(call: Call, service: Handler) -> None:
+            if len(call.message) > 10_000:
+                raise RequestTooLargeError
+            request = pb.TxnRequest.FromString(call.message)
+            if request.compare and request.success:
+                self.sent.append((request.message, request.continues))
+            service(call)
+
+        self.intercept(methods.TXN, limit)
+
+    def import_values(self, sizes: list[int], message: bytes) -> Deferred[PlanExecutor]:
+        self.sent.clear()
+        records = [KeyValue(key=b"%d" % at, value=b"%*d" % (size, len(message))) for at, size in enumerate(sizes)]
+        plan = self.run_now(kinds.plan_import(self.planner(), batches(*records)))
+        return self.begin(apply_all(PlanExecutor(self.client, plan, message=message)))
+
+    def test_transactions_are_linked(self) -> None:
+        """Each transaction has room for the message, and the later ones name the first, also without a message."""
+        for message in (b"", b"m" * 1000):
+            first = self.member.store.revision + 1
+            self.successResultOf(self.import_values([4800] * 4, message))
+            self.assertEqual(self.sent, [(message, 0), *[(message, first)] * 3])
+
+    def test_no_room_beside_a_value(self) -> None:
+        """If a value fits only without the message, the plan is refused before its first transaction."""
+        self.failureResultOf(self.import_values([6000, 9900], b"m" * 200), RPCError)
+        self.assertEqual(self.state(), {})
+        self.assertEqual(self.successResultOf(self.import_values([6000, 9900], b"m")).done, 2)
 
 
 class StopTests(PlanCase):

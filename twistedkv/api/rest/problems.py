@@ -184,6 +184,8 @@ def problem_of(error: KVError, *, is_change: bool) -> ProblemError:
         return ProblemError(
             ProblemKind.UNAVAILABLE, f"This member cannot answer now: {cause}. Try again, or ask another member."
         )
+    if error.code is Code.INVALID_ARGUMENT:
+        return invalid(f"The request is invalid: {cause}.")
     if error.code is Code.PERMISSION_DENIED:
         return ProblemError(ProblemKind.PERMISSION_DENIED, f"Access is denied: {cause}.")
     if error.code is Code.RESOURCE_EXHAUSTED:

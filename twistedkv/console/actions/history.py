@@ -10,7 +10,6 @@ from twistedkv.client.kv.history import KeyHistory, KeyRevision
 from twistedkv.client.kv.times import known_times
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, numbers_of, preview_of
 from twistedkv.console.sessions import ConsoleSession
-from twistedkv.errors import PermissionDeniedError, RPCError
 from twistedkv.pb.keys import prefix_range
 
 PAGE_ENTRIES: Final = 25  # A page of a folder's history ends with the group that reaches this number of entries.
@@ -42,14 +41,11 @@ async def read_folder_history(session: ConsoleSession, parameters: Mapping[str, 
     prefix, before = bytes_of(parameters, "prefix"), number_of(parameters, "before", 0)
     changelog = Changelog(session.channel, *prefix_range(prefix), before)
     changes: list[object] = []
-    try:
-        async with aclosing(changelog.groups()) as groups:
-            async for group in groups:
-                changes += map(_change_of, group)
-                if len(changes) >= PAGE_ENTRIES:
-                    return {"changes": changes, "next": str(min(entry.first_revision for entry in group))}
-    except PermissionDeniedError as error:
-        raise RPCError(error.code, "a folder's history needs the permission to read all of its keys") from None
+    async with aclosing(changelog.groups()) as groups:
+        async for group in groups:
+            changes += map(_change_of, group)
+            if len(changes) >= PAGE_ENTRIES:
+                return {"changes": changes, "next": str(min(entry.first_revision for entry in group))}
     return {"changes": changes, "compacted": changelog.compacted}
 
 
