@@ -1,13 +1,19 @@
-"""The revisions of a key."""
+"""The revisions of a key, and the changes in a folder."""
 
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
-from typing import Any
+from heapq import nsmallest
+from typing import Any, Final
 
+from twistedkv.client.kv.changelog import ChangeEntry, Changelog
 from twistedkv.client.kv.history import KeyHistory, KeyRevision
 from twistedkv.client.kv.times import known_times
-from twistedkv.console.encoding import bytes_of, numbers_of, preview_of
+from twistedkv.console.encoding import base64_of, bytes_of, number_of, numbers_of, preview_of
 from twistedkv.console.sessions import ConsoleSession
+from twistedkv.pb.keys import prefix_range
+
+PAGE_ENTRIES: Final = 25  # A page of a folder's history ends with the group that reaches this number of entries.
+NAMED_KEYS: Final = 5  # An entry names this many of its keys.
 
 
 async def read_history(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
@@ -30,11 +36,37 @@ async def read_times(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
     return {str(revision): time.timestamp() for revision, time in times.items()}
 
 
+async def read_folder_history(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
+    """A page of the changes below ``prefix``, newest first. ``before`` is "0", or ``next`` of the previous page."""
+    prefix, before = bytes_of(parameters, "prefix"), number_of(parameters, "before", 0)
+    changelog = Changelog(session.channel, *prefix_range(prefix), before)
+    changes: list[object] = []
+    async with aclosing(changelog.groups()) as groups:
+        async for group in groups:
+            changes += map(_change_of, group)
+            if len(changes) >= PAGE_ENTRIES:
+                return {"changes": changes, "next": str(min(entry.first_revision for entry in group))}
+    return {"changes": changes, "compacted": changelog.compacted}
+
+
+def _change_of(entry: ChangeEntry) -> object:
+    return {
+        "revisions": [str(revision) for revision in sorted({entry.first_revision, entry.revision})],
+        "time": entry.time.timestamp() if entry.time else 0,
+        "author": entry.author,
+        "message": entry.message,
+        "keys": [{"name": base64_of(key), "change": entry.keys[key]} for key in nsmallest(NAMED_KEYS, entry.keys)],
+        "count": len(entry.keys),
+    }
+
+
 def _revision_of(entry: KeyRevision) -> object:
     pair = entry.event.kv
     return {
         "revision": str(pair.mod_revision),
         "time": entry.time.timestamp() if entry.time else 0,
+        "author": entry.author,
+        "message": entry.message,
         "change": entry.change,
         "bytes": len(pair.value),
         "preview": preview_of(pair.value),

@@ -53,6 +53,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "compare-members": cluster.compare_members,
     "disable-instance": services.disable_instance,
     "enable-instance": services.enable_instance,
+    "folder-history": history.read_folder_history,
     "has-v2-keys": v2.has_v2_keys,
     "health": cluster.read_health,
     "holding": coordination.find_start,
