@@ -6,13 +6,14 @@ Lists of records are read in pieces, so they can have any size.
 import base64
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain, islice
 from typing import Any, BinaryIO, Final
 
 from twistedkv.keyspace.consulkeys import ATTRIBUTES, MAX_FLAGS, KeyAttributes
 from twistedkv.keyspace.formats import format_of, read_items
+from twistedkv.keyspace.layers import FileEntry
 from twistedkv.keyspace.losses import ImportLosses
 from twistedkv.keyspace.parsing import ParsedItem, RecordError, Warn
 from twistedkv.keyspace.syntax import members
@@ -48,9 +49,22 @@ class ImportSource:
     encoding: str = "UTF-8"
 
     def records(self, file: BinaryIO, warn: Warn) -> Iterator[KeyValue]:
-        """The keys to import, under their new names. ``lease`` is 1 if the key had a lease.
+        """The keys to import from one file; see :meth:`entries` and :meth:`renamed`."""
+        return self.renamed(self.entries(file, warn))
 
-        A key with Consul's flags is followed by the key in which agents look for them.
+    def renamed(self, entries: Iterable[FileEntry]) -> Iterator[KeyValue]:
+        """The keys to import, under their new names. Consul's flags follow their key, as agents store them."""
+        for record, _, _, flags in entries:
+            if record.key.startswith(self.old):
+                record.key = self.new + record.key[len(self.old) :]
+                if not record.key:
+                    raise RecordError("the name of a key would be empty; add a prefix with --to")
+                yield record
+                if flags:
+                    yield KeyValue(key=ATTRIBUTES + record.key, value=KeyAttributes(flags).encoded())
+
+    def entries(self, file: BinaryIO, warn: Warn) -> Iterator[FileEntry]:
+        """All keys of the file, under their names there. ``lease`` is 1 if the key had a lease.
 
         Raises:
             RecordError: the file is invalid. This may be known only after its last record.
@@ -60,14 +74,7 @@ class ImportSource:
             first = list(islice(items, 2))
             has_one_item = len(first) == 1 and not self.name.lower().endswith(_JSON_LINES)
             reader = _Reader(self.nested, warn, has_one_item=has_one_item)
-            for record in chain.from_iterable(map(reader.read, chain(first, items))):
-                if record.key.startswith(self.old):
-                    record.key = self.new + record.key[len(self.old) :]
-                    if not record.key:
-                        raise RecordError("the name of a key would be empty; add a prefix with --to")
-                    yield record
-                    if reader.flags:
-                        yield KeyValue(key=ATTRIBUTES + record.key, value=KeyAttributes(reader.flags).encoded())
+            yield from chain.from_iterable(map(reader.read, chain(first, items)))
         except UnicodeEncodeError:
             raise RecordError("an escape from \\ud800 to \\udfff lacks the other half of its pair") from None
         except RecursionError:
@@ -89,15 +96,14 @@ class _Reader:
         # record.
         self.lacks_values: bool | None = None
         self.losses = ImportLosses()
-        self.flags = 0  # Consul's flags of the latest item.
 
-    def read(self, item: ParsedItem) -> Iterator[KeyValue]:
+    def read(self, item: ParsedItem) -> Iterator[FileEntry]:
         """The keys and values that an item stands for."""
-        content, self.flags = item.content, 0
+        content = item.content
         if not isinstance(content, dict):
             raise RecordError(f"{item.where} is not an object with a key and a value")
         if item.is_listed and len(content) == 2 and type(content.get("key")) is type(content.get("value")) is str:
-            yield KeyValue(key=content["key"].encode(), value=content["value"].encode())  # Most records are like this.
+            yield FileEntry(KeyValue(key=content["key"].encode(), value=content["value"].encode()))  # The usual case.
             return
         if _is_response(content):
             yield from self._response(item)
@@ -114,7 +120,7 @@ class _Reader:
             self._warn(f"{item.where} has the field {unknown[0]!r}, but only keys and values are imported")
         yield self._record(fields, item)
 
-    def _response(self, item: ParsedItem) -> Iterator[KeyValue]:
+    def _response(self, item: ParsedItem) -> Iterator[FileEntry]:
         pairs = item.content.get("kvs") or []
         if not (item.content.keys() <= _RESPONSE_FIELDS and isinstance(pairs, list)):
             raise RecordError(f"{item.where} is the output of another command than `get`")
@@ -127,19 +133,20 @@ class _Reader:
                 raise RecordError(f"{item.where} has something other than keys and values in kvs")
             yield self._record({"mod_revision": "", **pair}, item._replace(source=""))
 
-    def _record(self, fields: dict[Any, Any], item: ParsedItem) -> KeyValue:
+    def _record(self, fields: dict[Any, Any], item: ParsedItem) -> FileEntry:
         encoded: tuple[str, ...] = ()
+        flags = 0
         if not _ETCD_FIELDS.isdisjoint(fields):
             encoded = ("key", "value")
             self.lacks_values = self.lacks_values is not False and "value" not in fields
         elif "flags" in fields:  # This is a record of Consul.
-            encoded, self.flags = ("value",), _flags(fields["flags"], item)
+            encoded, flags = ("value",), _flags(fields["flags"], item)
         if encoded and fields.get("value") is None:
             fields = {**fields, "value": ""}
         key, value = (_field(fields, name, item, name in encoded) for name in ("key", "value"))
-        return KeyValue(key=key, value=value, lease=int(_is_set(fields.get("lease"))))
+        return FileEntry(KeyValue(key=key, value=value, lease=int(_is_set(fields.get("lease")))), flags=flags)
 
-    def _mapping(self, item: ParsedItem) -> Iterator[KeyValue]:
+    def _mapping(self, item: ParsedItem) -> Iterator[FileEntry]:
         if item.is_listed:
             raise RecordError(f'{item.where} lacks "key" or "value"')
         if not item.source and self._nested == "values" and any(map(_has_parts, item.content.values())):
@@ -158,20 +165,25 @@ class _Reader:
                 )
             if "/" not in name:  # Otherwise the file maps complete keys to their raw values.
                 self.losses.check_value(name.encode(), value)
-            yield KeyValue(key=name.encode(), value=(value if isinstance(value, str) else written[name]).encode())
+            record = KeyValue(key=name.encode(), value=(value if isinstance(value, str) else written[name]).encode())
+            yield FileEntry(record, record.key, is_empty_mapping=value == {} and not self._nested)
 
-    def _leaves(self, path: bytes, content: dict[Any, Any] | list[Any], has_types: bool) -> Iterator[KeyValue]:
+    def _leaves(
+        self, path: bytes, content: dict[Any, Any] | list[Any], has_types: bool, outer_list: bytes = b""
+    ) -> Iterator[FileEntry]:
         """A key for each value in nested settings. Its name is the path, in which list items have their index."""
         if path and has_types and isinstance(content, dict):
             self.losses.check_names(path, dict.fromkeys(map(_bytes, content)))
         for name, value in content.items() if isinstance(content, dict) else enumerate(content):
             key = path + _bytes(name)
             if _has_parts(value):
-                yield from self._leaves(key.removesuffix(b"/") + b"/", value, has_types)
+                folder = key.removesuffix(b"/")
+                in_list = outer_list or (folder if isinstance(value, list) else b"")
+                yield from self._leaves(folder + b"/", value, has_types, in_list)
                 continue
             if has_types:
                 self.losses.check_value(key, value)
-            yield KeyValue(key=key, value=_bytes(value))
+            yield FileEntry(KeyValue(key=key, value=_bytes(value)), outer_list or key, value == {} and not outer_list)
 
 
 def _is_response(content: dict[Any, Any]) -> bool:

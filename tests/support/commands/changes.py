@@ -1,10 +1,14 @@
 """Runs the commands that show a plan and ask, with a member in memory."""
 
 import io
+import json
+import tempfile
 from collections.abc import Callable
+from pathlib import Path
 
 from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.cli.failures import CommandError
+from twistedkv.cli.keyspace import transfer
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_REVOKE, RANGE
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest, RangeRequest
 
@@ -38,3 +42,14 @@ class ChangeCase(MemoryCommandCase):
 
     def refusal(self, *arguments: str, stdin: Terminal | None = None) -> CommandError:
         return self.assertRaises(CommandError, self.run_command, *arguments, stdin=stdin)
+
+
+class ImportCase(ChangeCase):
+    commands = (transfer,)
+
+    def file(self, content: object, name: str = "keys.json") -> str:
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        path = Path(directory.name, name)
+        path.write_text(content if isinstance(content, str) else json.dumps(content))
+        return str(path)

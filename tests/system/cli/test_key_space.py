@@ -1,6 +1,7 @@
 """Commands that work on many keys."""
 
 import contextlib
+import json
 import os
 import pty
 import shlex
@@ -46,6 +47,20 @@ class KeySpaceTests(KeySpaceScenarios, CommandCase):
         self.tkv("import", "--yes", "--without-leases", stdin=leased)
         self.run_command("import", "--yes", "--format=env", stdin=f"a={'x' * 3_000_000}", status=1)
         self.assertEqual(self.tkv("get", "a"), "")
+
+    def test_import_check(self) -> None:
+        """The check gets the keys as they will be. If it fails or hangs, nothing is imported."""
+        (self.server,) = self.start(TwistedkvProcess, plaintext=True)
+        self.put_all({"app/db/pool": "1", "app/old": "1", "app/key": b"\xff", "other": "1"})
+        self.path("app.yaml").write_text("db: {pool: 5}\ncity: 杭州", encoding="utf-8")
+        command = "import", "app.yaml", "--to=app/", "--prune", "--exclude=key"
+        self.refusal(*command, "--yes", "--check=exit 3")
+        self.refusal(*command, "--yes", "--check=exec tail -f /dev/null", "--check-timeout=50ms")
+        self.refusal(*command, "--dry-run", "--exit-code", "--check=false", status=2)
+        self.assertEqual(self.tkv("get", "app/city"), "")
+        done = self.run_command(*command, "--yes", "--check=cat", "-w", "json")
+        self.assertEqual(len(json.loads(done.stdout)["changes"]), 3)
+        self.assertEqual(json.loads(done.stderr.splitlines()[0]), {"city": "杭州", "db/pool": "5", "key": "\udcff"})
 
     def test_interrupted_revert(self) -> None:
         """Ctrl-C at the question changes nothing, and ends the process by that signal."""

@@ -5,7 +5,7 @@
 process group and the death of tkv. ``readiness`` receives sd_notify messages, and ``restarts`` does rolling restarts.
 """
 
-from twistedkv.agent.supervisor.program import KILL_AFTER_S, STOP_SIGNALS, Program, find_program
+from twistedkv.agent.supervisor.program import KILL_AFTER_S, STOP_SIGNALS, Program, find_program, run_step
 from twistedkv.agent.supervisor.reaping import reaping_orphans
 from twistedkv.agent.supervisor.signals import SignalForwarder, run_program, run_until
 
@@ -17,5 +17,6 @@ __all__ = [
     "find_program",
     "reaping_orphans",
     "run_program",
+    "run_step",
     "run_until",
 ]

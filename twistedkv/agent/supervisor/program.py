@@ -19,6 +19,7 @@ from typing import Final
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IDelayedCall
+from twisted.internet.task import deferLater
 
 from twistedkv.agent.errors import CommandError
 from twistedkv.agent.messages import say
@@ -26,7 +27,7 @@ from twistedkv.agent.supervisor.processtree import Process, ProcessTree, child_p
 from twistedkv.agent.supervisor.sentinels import SentinelProcesses
 from twistedkv.agent.supervisor.terminal import foreground_group, take_back_terminal
 from twistedkv.scheduling.commands import AWAITED
-from twistedkv.scheduling.deferreds import DeferredGroup
+from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 from twistedkv.scheduling.reactor import Reactor
 
 KILL_AFTER_S: Final = 5
@@ -97,6 +98,7 @@ class Program:
         signals_group: ``STOP_SIGNALS`` go to the whole process group, as with ``tini -g``.
         waits_for_background: a program that ends by itself has ended only when its processes have, except daemons.
         abandoned_s: if only tkv is killed, the program gets SIGTERM and this time to end. With None, it keeps running.
+        streams: the descriptors for its standard input and output.
 
     Attributes:
         status: None until it has ended. Then that of the main process, or 128 plus the number of a signal that has
@@ -116,11 +118,13 @@ class Program:
         signals_group: bool = False,
         waits_for_background: bool = False,
         abandoned_s: float | None = None,
+        streams: tuple[int, int] = (0, 1),
     ) -> None:
         self.status: int | None = None
         self.ended_by: int | None = None
         self._reactor = reactor
         self._name = arguments[0]
+        self._stdin, self._stdout = streams
         self._signals_group = signals_group
         self._waits_for_background = waits_for_background
         self._main_status: int | None = None
@@ -208,7 +212,7 @@ class Program:
         try:
             with _inherited_sigint():
                 # The streams are named, because Python may have opened them as not inheritable.
-                return AWAITED.start(arguments, stdin=0, stdout=1, stderr=2, **options)
+                return AWAITED.start(arguments, stdin=self._stdin, stdout=self._stdout, stderr=2, **options)
         except OSError as error:
             self._sentinels.close()
             status = _NOT_FOUND_STATUS if error.errno == errno.ENOENT else _NOT_EXECUTABLE_STATUS
@@ -323,6 +327,22 @@ class Program:
             take_back_terminal()
         self.status = status
         self._waiting.fire(status)
+
+
+async def run_step(
+    reactor: Reactor, what: str, arguments: Sequence[str], timeout_s: float, streams: tuple[int, int] = (0, 1)
+) -> None:
+    """Run a program that must succeed in time, or raise CommandError. ``what`` names it, such as "check"."""
+    program = Program(reactor, arguments, {}, streams=streams)
+    try:
+        is_late = await first_of(program.when_ended(), deferLater(reactor, timeout_s))
+    finally:
+        if program.status is None:
+            await program.stop(0)
+    if is_late:
+        raise CommandError(f"the {what} did not end within {timeout_s:g} s")
+    if program.status:
+        raise CommandError(f"the {what} has failed with status {program.status}")
 
 
 @contextmanager

@@ -18,13 +18,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from twisted.internet.task import deferLater
-
 from twistedkv.agent.errors import CommandError, ExitStatus
-from twistedkv.agent.supervisor import Program
+from twistedkv.agent.supervisor import run_step
 from twistedkv.files.access import FilePermissions
 from twistedkv.files.private import OTHERS, creating, overwrite_file, sync_directory
-from twistedkv.scheduling.deferreds import first_of
 from twistedkv.scheduling.reactor import Reactor
 
 # These are tried after $TMPDIR. A read-only container can still write to the last one.
@@ -186,16 +183,7 @@ class OutputFile:
             raise CommandError(f"{self.path} would lose its owner, group or attributes", hint=hint)
 
     async def _run(self, what: str, arguments: Sequence[str]) -> None:
-        program = Program(self.reactor, arguments, {})
-        try:
-            is_late = await first_of(program.when_ended(), deferLater(self.reactor, self.timeout_s))
-        finally:
-            if program.status is None:
-                await program.stop(0)
-        if is_late:
-            raise CommandError(f"the {what} did not end within {self.timeout_s:g} s")
-        if program.status:
-            raise CommandError(f"the {what} has failed with status {program.status}")
+        await run_step(self.reactor, what, arguments, self.timeout_s)
 
 
 @contextmanager

@@ -9,7 +9,7 @@ import click
 
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.encoding import columns, key_bytes, readable
-from twistedkv.cli.failures import CommandError
+from twistedkv.cli.failures import CommandError, SignalError
 from twistedkv.cli.keyspace.revisions import parse_point, resolve_point
 from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.cli.options import GlobalSettings
@@ -89,10 +89,19 @@ def diff(left: str, right: str | None, left_point: str, right_point: str, other:
                     count += 1
         return count
 
-    try:
+    with failing_like_diff():
         return int(run_connected(print_differences) > 0)
+
+
+@contextmanager
+def failing_like_diff() -> Iterator[None]:
+    """Give the errors of the block the exit status 2, because 1 means that there are differences."""
+    try:
+        yield
     except KVError as error:
         raise CommandError(error.text, _FAILED) from None
+    except SignalError:  # The process must end by its signal.
+        raise
     except CommandError as error:
         raise CommandError(str(error), _FAILED, error.hint) from None
 

@@ -17,12 +17,24 @@ _INDENT: Final = "    "
 def change_lines(change: PlannedChange, *, hides_secrets: bool) -> Iterator[str]:
     """A change as ``diff`` prints it, and what happens to the key's lease."""
     sides = [side for side in (change.before, change.after) if side is not None]
-    is_hidden = hides_secrets and has_secret(change.key, *(side.value for side in sides))
+    is_hidden = hides_secrets and _has_secret(change)
     is_same = len(sides) == 2 and sides[0].value == sides[1].value  # Only the key's lease changes.
     yield from difference_lines(KeyDifference(change.key, change.before, change.after), is_same, is_hidden)
     note = _lease_note(change)
     if note:
         yield styled(f"{_INDENT}({note})", fg="cyan")
+
+
+def change_value(change: PlannedChange, *, hides_secrets: bool) -> dict[str, object]:
+    """A change for the format "json". As for ``diff``, a missing side is left out, and a hidden value is None."""
+    is_hidden = hides_secrets and _has_secret(change)
+    sides = {"before": change.before, "after": change.after}
+    values = {name: None if is_hidden else readable(pair.value) for name, pair in sides.items() if pair is not None}
+    return {"key": readable(change.key), "action": change.action, **values}
+
+
+def _has_secret(change: PlannedChange) -> bool:
+    return has_secret(change.key, *(side.value for side in (change.before, change.after) if side is not None))
 
 
 def _lease_note(change: PlannedChange) -> str:

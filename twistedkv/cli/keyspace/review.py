@@ -20,7 +20,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError, QuotaExceededError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
 from twistedkv.keyspace.plans.executor import PlanExecutor, PlanStoppedError, UncertainError
-from twistedkv.keyspace.plans.plan import KeyAction, OmissionReason, Plan, PlannedChange
+from twistedkv.keyspace.plans.plan import KeyAction, OmissionReason, OmittedKeys, Plan, PlannedChange
 from twistedkv.keyspace.plans.planner import LeasePolicy, Planner
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
@@ -41,7 +41,7 @@ _SKIPPED: Final = {
         "Skipped {keys} {had_lease}. Add --with-leases to {write} them, or --without-leases to leave them out."
     ),
     OmissionReason.CHANGED_SINCE: "Skipped {keys} with a later change.",
-    OmissionReason.FORBIDDEN: "Skipped {keys} that you may not change. `tkv whoami` shows your user and roles.",
+    OmissionReason.FORBIDDEN: "Skipped {keys} that you may not {access}. `tkv whoami` shows your user and roles.",
     OmissionReason.TOO_LARGE: "Skipped {keys} whose values are too large for the server.",
 }
 
@@ -135,6 +135,7 @@ class PlanReview:
                 leases=LeasePolicy(live=self.flags.live_leases, ended=bool(self.flags.with_leases)),
                 limit_bytes=None if self.spills else sys.maxsize,
                 request_bytes=current_settings().max_request_bytes,
+                is_dry_run=self.flags.dry_run,
                 on_change=self.note,
                 report=report,
             )
@@ -156,8 +157,8 @@ class PlanReview:
             return self._report_skipped(plan)
         await self._show(plan)
         status = self._report_skipped(plan)
-        if self.flags.dry_run:
-            return ExitStatus.OK
+        if self.flags.dry_run:  # A preview without the keys that the user must not read is incomplete.
+            return ExitStatus.ERROR if OmissionReason.FORBIDDEN in plan.omitted else ExitStatus.OK
         if not plan.count:
             return status
         if not self.flags.can_ask or not sys.stdin.isatty():
@@ -201,11 +202,12 @@ class PlanReview:
                 async for _ in executor.transactions():
                     report()
             until = executor.receipt.last_revision
-            click.echo(self.messages.applied(plan, until))
+            self._report_applied(plan, until)
         except UncertainError:
             is_uncertain = True
             raise
         finally:
+            self._report_progress(executor)
             if can_revert and (executor.done or is_uncertain):
                 has_leases = self.flags.live_leases or bool(plan.ends_s)
                 revision = executor.receipt.revision
@@ -215,6 +217,17 @@ class PlanReview:
                     click.echo(f"The following command also reverts other changes to {where} {when}.", err=True)
                 command = _revert_command(plan, revision, until, has_leases)
                 click.echo(f"To undo this: {command}", err=True)
+
+    def _report_applied(self, plan: Plan, revision: int) -> None:
+        click.echo(self.messages.applied(plan, revision))
+
+    def _report_progress(self, executor: PlanExecutor) -> None:
+        """Print details of what was changed. This is also called if the plan has stopped."""
+
+    def skipped(self, plan: Plan) -> dict[OmissionReason, OmittedKeys]:
+        """The keys that the plan leaves out, although the user has not asked for that."""
+        wanted = _LEASE_REASONS if self.flags.with_leases is False else ()
+        return {reason: omitted for reason, omitted in plan.omitted.items() if reason not in wanted}
 
     async def _show(self, plan: Plan) -> None:
         if self.flags.show_all:
@@ -239,15 +252,15 @@ class PlanReview:
         """Print the keys that are left out. That is an error, unless the user has asked for it."""
         is_error = self.report_others()
         messages = self.messages
-        for reason, omitted in plan.omitted.items():
-            if reason in _LEASE_REASONS and self.flags.with_leases is False:
-                continue
+        for reason, omitted in self.skipped(plan).items():
             is_error = True
             if reason is OmissionReason.TOO_LARGE and omitted.count == 1:
                 click.echo(f"Skipped {readable(omitted.keys[0])}: its value is too large for the server", err=True)
                 continue
-            keys = counted(omitted.count, "key")
-            title = _SKIPPED[reason].format(keys=keys, had_lease=messages.had_lease, write=messages.write)
+            keys, access = counted(omitted.count, "key"), "read" if self.flags.dry_run else "change"
+            title = _SKIPPED[reason].format(
+                keys=keys, access=access, had_lease=messages.had_lease, write=messages.write
+            )
             click.echo("\n".join([title, *omitted_names(omitted)]), err=messages.skips_to_stderr)
         return ExitStatus.ERROR if is_error else ExitStatus.OK
 

@@ -3,22 +3,22 @@
 import shlex
 import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import ExitStack
-from itertools import islice
-from pathlib import Path
+from contextlib import nullcontext
+from dataclasses import fields, replace
+from itertools import chain, islice
 from typing import Any, BinaryIO, Final
 
 import click
 
 from twistedkv.cli.arguments import partial_name_option, revision_option
-from twistedkv.cli.command import Command
+from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.encoding import key_bytes, key_text, readable
-from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.failures import CommandError, ExitStatus, file_error
 from twistedkv.cli.files import STREAM, open_output, seekable_input
-from twistedkv.cli.keyspace.diff import show_secrets_option
+from twistedkv.cli.keyspace.diff import failing_like_diff, show_secrets_option
+from twistedkv.cli.keyspace.importreview import ImportReview
 from twistedkv.cli.keyspace.preview import omitted_names
 from twistedkv.cli.keyspace.review import (
-    PlanReview,
     ReviewFlags,
     ReviewMessages,
     dry_run_option,
@@ -29,6 +29,7 @@ from twistedkv.cli.keyspace.revisions import parse_past_time, resolve_point
 from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.cli.kv.prefixes import refuse_joined_names, refuse_partial_name, warn_of_overlap
 from twistedkv.cli.options import ANY_PATH
+from twistedkv.cli.services.options import NonNegativeDuration
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import progress, prompting
 from twistedkv.client.transport.channel import Channel
@@ -36,6 +37,7 @@ from twistedkv.files.decoding import is_text_encoding
 from twistedkv.keyspace.consulkeys import ATTRIBUTES
 from twistedkv.keyspace.exporting import ExportFormat, export_keys, json_format, yaml_format
 from twistedkv.keyspace.formats import FORMATS, format_of
+from twistedkv.keyspace.layers import FileEntry, merge_layers
 from twistedkv.keyspace.parsing import RecordError
 from twistedkv.keyspace.plans.kinds import ImportScope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
@@ -113,23 +115,48 @@ async def _write_all(
     return count, leased, scan.revision
 
 
-async def _batches(source: ImportSource, path: Path, is_partial: bool) -> AsyncIterator[Sequence[KeyValue]]:
-    """The keys to import. ``path`` is the file, or a copy of it."""
+def _entries(source: ImportSource, needs_keys: bool) -> Iterator[FileEntry]:
+    """The keys of one file. An error names the file."""
+    try:
+        with seekable_input(source.name) as path, open(path, "rb") as file:
+            entries = source.entries(file, lambda text: click.echo(f"Warning: {text}.", err=True))
+            first = list(islice(entries, 1))
+            if needs_keys and not first:  # The command that should have written the file has probably failed.
+                raise RecordError("it has no keys; --prune refuses an empty layer, so leave the file out")
+            yield from chain(first, entries)
+    except RecordError as error:
+        raise _invalid([source.name], error) from None
+    except FileNotFoundError:
+        raise CommandError(f"{source.name}: no such file", ExitStatus.IO) from None
+    except OSError as error:
+        raise CommandError(file_error(error), ExitStatus.IO) from None
+
+
+def _invalid(files: Sequence[str], error: RecordError) -> CommandError:
+    names = ", ".join("standard input" if file == STREAM else file for file in files)
+    return CommandError(f"cannot import {names}: {error}", ExitStatus.INVALID_INPUT)
+
+
+async def _batches(
+    source: ImportSource, files: Sequence[str], prunes: bool, is_partial: bool
+) -> AsyncIterator[Sequence[KeyValue]]:
+    """The keys to import. A single file is read in pieces, so it can have any size."""
     overlap = PrefixOverlap(source.old)
     needs_check = not is_partial and (may_lack_slash(source.old) or may_lack_slash(source.new))
-    with open(path, "rb") as file:
-        records = source.records(file, lambda text: click.echo(f"Warning: {text}.", err=True))
-        while True:
-            with prompting():  # Reading may block.
-                batch = list(islice(records, _BATCH_KEYS))
-            if not batch:
-                break
-            for pair in batch if needs_check else ():
-                if not pair.key.startswith(ATTRIBUTES):
-                    rest = pair.key.removeprefix(source.new)
-                    refuse_joined_names(source.old, source.new, rest)
-                    overlap.add([source.old + rest])
-            yield batch
+    layers = [_entries(replace(source, name=file), prunes and len(files) > 1) for file in files]
+    with prompting():  # Reading may block.
+        records = source.renamed(merge_layers(layers) if len(layers) > 1 else layers[0])
+    while True:
+        with prompting():
+            batch = list(islice(records, _BATCH_KEYS))
+        if not batch:
+            break
+        for pair in batch if needs_check else ():
+            if not pair.key.startswith(ATTRIBUTES):
+                rest = pair.key.removeprefix(source.new)
+                refuse_joined_names(source.old, source.new, rest)
+                overlap.add([source.old + rest])
+        yield batch
     if overlap.unintended is not None:
         refuse_partial_name(source.old, overlap.unintended)
 
@@ -138,7 +165,7 @@ class _ImportMessages(ReviewMessages):
     """The messages of ``import``. ``prefix`` is that of its :class:`ImportScope`."""
 
     def __init__(self, source: ImportSource, prefix: bytes) -> None:
-        super().__init__(verb="import")
+        super().__init__(verb="import", skips_to_stderr=current_settings().write_out == "json")
         self._source = source
         self._prefix = prefix
 
@@ -165,13 +192,25 @@ class _ImportMessages(ReviewMessages):
 
 
 @click.command("import", cls=Command)
-@click.argument("file", type=ANY_PATH, default=STREAM)
+@click.argument("files", metavar="[FILE]...", type=ANY_PATH, nargs=-1)
 @click.option("-y", "--yes", is_flag=True, help="Import without a preview or confirmation.")
 @dry_run_option
+@click.option("--exit-code", is_flag=True, help="With --dry-run, exit with 1 if there are differences, 2 on failure.")
+@click.option(
+    "--if-unchanged-since",
+    type=click.IntRange(min=1),
+    metavar="REVISION",
+    help="Change nothing if a key to write or delete has changed since this revision.",
+)
+@click.option("--check", metavar="COMMAND", help="Shell command that must accept the resulting keys, given as JSON.")
+@click.option(
+    "--check-timeout", "check_timeout_s", type=NonNegativeDuration(), default="30s", help="Its timeout. [default: 30s]"
+)
 @click.option("--from", "old", default="", metavar="PREFIX", help="Import only keys that start with this prefix.")
 @click.option("--to", "new", metavar="PREFIX", help="Replace the prefix of --from with this prefix, or add it.")
 @partial_name_option
 @click.option("--prune", is_flag=True, help="Delete the keys below --to or --from that are not in the file.")
+@click.option("--exclude", multiple=True, metavar="PATTERN", help="Never prune these keys, such as 'secrets/*'.")
 @click.option(
     "--with-leases/--without-leases",
     default=None,
@@ -187,9 +226,7 @@ class _ImportMessages(ReviewMessages):
 @live_leases_option
 @show_all_option
 @show_secrets_option
-def import_(
-    file: str, old: str, new: str | None, prune: bool, nested: str | None, encoding: str, **flags: Any
-) -> ExitStatus:
+def import_(files: Sequence[str], **options: Any) -> ExitStatus:
     """Import keys from a JSON, YAML, TOML, INI or .env file.
 
     Reads the output of `tkv export`, `etcdctl get -w json` and `consul kv export`, or settings with names and
@@ -199,6 +236,9 @@ def import_(
     Existing keys that are not in the file, such as an item that was removed from a list, are kept unless you add
     --prune. A warning lists such keys in the folders of the file. Keys with a lease are ignored.
     --prune rejects a file that contains none of the existing keys below the prefix.
+
+    Several files are layers: mappings merge, and a later list or value replaces an earlier one as a whole. --exclude
+    can be repeated. Its patterns, and the JSON object on the standard input of --check, name keys without the prefix.
 
     Keys that had a lease in the export, and existing keys with a live lease, are skipped. The exit status is then 1,
     unless you pass --without-leases.
@@ -222,32 +262,44 @@ def import_(
       tkv import config.yaml
       tkv import config.yaml --from=/config/ --to=/test/config/
       tkv import .env --to=/shop/ --prune
+      tkv import base.yaml prod.yaml --to=prod/ --prune --dry-run
       tkv import supervisord.conf --format=python-ini --to=/supervisor/
       tkv --profile=old export | tkv --profile=new import --yes
     """
+    with failing_like_diff() if options["exit_code"] else nullcontext():
+        return _import(files or [STREAM], **options)
+
+
+def _import(
+    files: Sequence[str], old: str, new: str | None, prune: bool, exclude: Sequence[str], encoding: str, **options: Any
+) -> ExitStatus:
+    if options["exit_code"] and not options["dry_run"]:
+        raise CommandError("--exit-code requires --dry-run", ExitStatus.BAD_ARGUMENTS)
+    if options["check"] == "" or "" in exclude:  # An empty value probably comes from an unset variable.
+        raise CommandError("--check and --exclude must not be empty", ExitStatus.BAD_ARGUMENTS)
     if not is_text_encoding(encoding):
         hint = "use a name such as gbk, big5, shift_jis, euc-kr, windows-1251 or latin-1"
         raise CommandError(f"--encoding: {encoding!r} is not a text encoding", ExitStatus.BAD_ARGUMENTS, hint)
     prefixes = key_bytes(old), key_bytes(old if new is None else new)
-    source = ImportSource(file, *prefixes, nested, flags.pop("file_format"), encoding)
+    source = ImportSource("", *prefixes, options.pop("nested"), options.pop("file_format"), encoding)
     is_folder = source.new.endswith((b"/", b":")) and source.new.strip(b"/")  # An unset variable leaves only "/".
-    scope = ImportScope(source.new if is_folder else b"", prune)
+    scope = ImportScope(source.new if is_folder else b"", prune, list(map(key_bytes, exclude)))
     if prune and not scope.prefix:
         hint = "name it with its final slash, as in --to=shop/, or as in --from=shop/ if the file's keys begin with it"
         raise CommandError("--prune needs the folder whose other keys it may delete", ExitStatus.BAD_ARGUMENTS, hint)
-    review = PlanReview(_ImportMessages(source, scope.prefix), ReviewFlags(can_ask=file != STREAM, **flags))
+    if scope.prefix and any(pattern.startswith((scope.prefix, b"/")) for pattern in scope.excluded):
+        # Such a pattern would protect nothing.
+        text = f"--exclude takes names without the prefix {readable(scope.prefix)} or a leading slash"
+        raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
+    given = {each.name: options.pop(each.name) for each in fields(ReviewFlags) if each.name in options}
+    flags, messages = ReviewFlags(can_ask=STREAM not in files, **given), _ImportMessages(source, scope.prefix)
 
     async def work(channel: Channel) -> ExitStatus:
-        with ExitStack() as stack:
-            with prompting():  # A pipe may be slow.
-                path = stack.enter_context(seekable_input(file))
-            batches = _batches(source, path, review.flags.partial_name)
-            return await review.run(channel, lambda planner: plan_import(planner, batches, scope))
+        review = ImportReview(messages, flags, channel=channel, prefix=source.new, **options)
+        batches = _batches(source, files, prune, flags.partial_name)
+        return await review.run(channel, lambda planner: plan_import(planner, batches, scope))
 
     try:
         return run_connected(work)
     except RecordError as error:
-        name = "standard input" if file == STREAM else file
-        raise CommandError(f"cannot import {name}: {error}", ExitStatus.INVALID_INPUT) from None
-    except FileNotFoundError:
-        raise CommandError(f"{file}: no such file", ExitStatus.IO) from None
+        raise _invalid(files, error) from None

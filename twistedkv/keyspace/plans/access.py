@@ -97,13 +97,15 @@ class PermissionProbe:
         return {lease for lease in leases if not self._may_use[lease]}
 
     async def fits(self, size_bytes: int, writable: bytes) -> bool:
-        """Whether the server accepts a transaction of this size. ``writable`` is any key that the user may write."""
+        """Whether the server accepts a transaction of this size. ``writable`` is any key of the plan."""
         if self._accepted_bytes < size_bytes < self._refused_bytes:
             padding = pb.Compare(key=writable, target=pb.Compare.VALUE)
             inner = pb.TxnRequest(compare=[padding], success=[_delete(writable)])
             inner.compare[0].value = bytes(max(size_bytes - inner.ByteSize(), 0))
             try:
                 await self._channel.unary(REPEATABLE_TXN, pb.TxnRequest(failure=[pb.RequestOp(request_txn=inner)]))
+                self._accepted_bytes = size_bytes
+            except PermissionDeniedError:  # The user of a dry run may only read, and cannot find out the limit.
                 self._accepted_bytes = size_bytes
             except KVError as error:
                 if not is_too_much(error):

@@ -5,6 +5,7 @@ from bisect import bisect_left
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
+from fnmatch import fnmatchcase
 from heapq import merge
 from itertools import batched, islice
 from typing import Final
@@ -13,6 +14,7 @@ from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.errors import Code, PermissionDeniedError, RPCError
 from twistedkv.keyspace.comparing import KeyDifference, PagedKeys, side_by_side
 from twistedkv.keyspace.consulkeys import ATTRIBUTES
+from twistedkv.keyspace.layers import parent_names
 from twistedkv.keyspace.parsing import RecordError
 from twistedkv.keyspace.plans.access import Found
 from twistedkv.keyspace.plans.executor import PlanReceipt, PlanStoppedError, digest
@@ -53,10 +55,18 @@ class ImportScope:
         prefix: the prefix of all keys of the file. If it is empty, the import deletes nothing.
         prunes: whether to delete the keys that the file lacks. Otherwise those in the file's folders are noted in
             :attr:`Plan.kept`.
+        excluded: shell patterns for the names, without the prefix, of keys and folders that are not deleted or noted.
     """
 
     prefix: bytes = b""
     prunes: bool = False
+    excluded: Sequence[bytes] = ()
+
+    def excludes(self, key: bytes) -> bool:
+        """Whether a pattern matches the key, or a folder that contains it."""
+        name = key.removeprefix(self.prefix).decode(errors="surrogateescape")
+        patterns = (pattern.decode(errors="surrogateescape") for pattern in self.excluded)
+        return any(fnmatchcase(name, each) or fnmatchcase(name, f"{each.removesuffix('/')}/*") for each in patterns)
 
 
 @dataclass(frozen=True, slots=True)
@@ -350,7 +360,7 @@ class _Records:
 async def _without_forbidden_flags(planner: Planner, records: _Records, numbers: Sequence[int]) -> Sequence[int]:
     """Leave out Consul's flags with a warning if the user may write neither the first nor the last of them."""
     start, end = (bisect_left(numbers, bound, key=records.key) for bound in prefix_range(ATTRIBUTES))
-    if 0 < end - start < len(numbers):
+    if 0 < end - start < len(numbers) and not planner.is_dry_run:
         ends = {records.key(numbers[start]), records.key(numbers[end - 1])}
         if await planner.probe.unwritable(list(ends)) == ends:
             planner.plan.warn(min(ends), "you may not write this key, so Consul's flags are not imported")
@@ -378,7 +388,7 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
                             key = next(keys, None)
                         if pair.key == key:
                             planner.plan.shared_folders.add(folder)
-                        elif pair.lease:  # The key is a lock or a registration, which no file has.
+                        elif pair.lease or scope.excludes(pair.key):  # No file has locks or registrations.
                             continue
                         elif prunes:
                             has_deleted = True
@@ -400,7 +410,7 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
 
 async def _warn_of_objects(planner: Planner, folders: Sequence[bytes], imported: Iterable[bytes]) -> None:
     """Warn of JSON objects and arrays that are stored under the name of one of these folders, or of one above them."""
-    above = {folder[:end] for folder in folders for end in range(1, len(folder)) if folder.startswith(b"/", end)}
+    above = {name for folder in folders for name in parent_names(folder)}
     async with aclosing(_current(planner, sorted(above))) as pairs:
         objects = {pair.key async for pair in pairs if isinstance(pair, KeyValue) and pair.value[:1] in (b"{", b"[")}
     for key in sorted(objects.difference(imported)) if objects else ():

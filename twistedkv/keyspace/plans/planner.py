@@ -77,6 +77,7 @@ class Planner:
         limit_bytes: the memory limit of the plan. With None there is no limit, and a large plan is kept in a temporary
             file.
         pause_s: the pause after each report, so that a member that serves the console has time for other clients.
+        is_dry_run: the plan is only shown, so it includes the keys that the user may read but not write.
         on_change: gets every change, not only those that the plan keeps for its preview.
         report: gets the number of keys that were read, and about how many there are; 0 if that is not known.
     """
@@ -86,6 +87,7 @@ class Planner:
     limit_bytes: int | None
     request_bytes: int = 0
     pause_s: float = 0
+    is_dry_run: bool = False
     on_change: Callable[[PlannedChange], None] = lambda change: None
     report: Callable[[int, int], None] = lambda done, total: None
     plan: Plan = field(init=False)
@@ -230,7 +232,7 @@ class Planner:
         if has_runs and await self.probe.may_write_range([unit.name for unit in units]):
             self._add_runs(units)
         elif units:
-            await self._add_each(await self._permitted(units))
+            await self._add_each(units if self.is_dry_run else await self._permitted(units))
         if self.limit_bytes is not None and self.plan.size_bytes > self.limit_bytes:
             raise PlanTooLargeError
 

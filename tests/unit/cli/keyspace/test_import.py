@@ -1,32 +1,18 @@
 """``import``: what its preview shows is what happens."""
 
-import json
 import re
 import shlex
-import tempfile
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import click
 
 from tests.support.clientside.clirunner import Result
-from tests.support.commands.changes import ChangeCase, Terminal
+from tests.support.commands.changes import ImportCase, Terminal
 from twistedkv.cli.failures import ExitStatus
-from twistedkv.cli.keyspace import transfer
 from twistedkv.cli.options import GlobalSettings, cluster_options
 from twistedkv.errors import NoLeaderError
 from twistedkv.keyspace.plans.executor import PlanExecutor, UncertainError
-
-
-class ImportCase(ChangeCase):
-    commands = (transfer,)
-
-    def file(self, content: object, name: str = "keys.json") -> str:
-        directory = tempfile.TemporaryDirectory()
-        self.addCleanup(directory.cleanup)
-        path = Path(directory.name, name)
-        path.write_text(content if isinstance(content, str) else json.dumps(content))
-        return str(path)
 
 
 class EncodingTests(ImportCase):
