@@ -48,6 +48,7 @@ if _typing.TYPE_CHECKING:  # The "as" tells type checkers that a name is public.
     from twistedkv.client.kv.txn import Outcome as Outcome
     from twistedkv.client.kv.values import ContentionError as ContentionError
     from twistedkv.client.settings.mirror import SettingsMirror as SettingsMirror
+    from twistedkv.client.settings.schema import load_settings as load_settings
     from twistedkv.client.settings.tree import InvalidSettingsError as InvalidSettingsError
     from twistedkv.client.transport.endpoints import ConnectError as ConnectError
     from twistedkv.client.transport.http import http_agent as http_agent
@@ -95,6 +96,7 @@ _MODULES = {
     "client.kv.txn": ["Field", "GrantedLease", "Key", "Outcome"],
     "client.kv.values": ["ContentionError"],
     "client.settings.mirror": ["SettingsMirror"],
+    "client.settings.schema": ["load_settings"],
     "client.settings.tree": ["InvalidSettingsError"],
     "client.transport.endpoints": ["ConnectError"],
     "client.transport.http": ["http_agent"],

@@ -14,6 +14,7 @@ from twistedkv.client.kv.values import as_text
 from twistedkv.client.loopthread import LoopThread
 from twistedkv.client.settings.mirror import ValidatingMirror, passing_settings
 from twistedkv.client.settings.schema import settings_reader
+from twistedkv.errors import KVError
 from twistedkv.pb.keys import as_bytes
 
 
@@ -71,3 +72,11 @@ class BlockingSettingsMirror[T](BlockingContext):
     def is_current(self) -> bool:
         """Whether the mirror is in sync with the cluster, even if a key is invalid. Starts it, as a read does."""
         return self._raw.is_current
+
+    @property
+    def last_error(self) -> KVError | TimeoutError | None:
+        """See :attr:`SettingsMirror.last_error`. Starts the mirror, and returns the error if that fails."""
+        try:
+            return self._raw._current(self._raw._timeout_s).last_error
+        except (KVError, TimeoutError) as error:
+            return error

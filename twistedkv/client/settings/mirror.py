@@ -14,6 +14,7 @@ from twistedkv.client.kv.values import as_text
 from twistedkv.client.settings.schema import settings_reader
 from twistedkv.client.settings.tree import InvalidSettingsError, SettingNode
 from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import KVError
 from twistedkv.pb.kv_pb2 import Event
 
 _log = Logger()
@@ -52,6 +53,11 @@ class ValidatingMirror[T](Mirror):
     def settings(self) -> T:
         self._current()  # This raises an exception if the mirror cannot be read.
         return self._settings
+
+    @property
+    def last_error(self) -> KVError | None:
+        problems = self._problems  # Another thread may replace the attribute.
+        return InvalidSettingsError(problems) if problems else super().last_error
 
     def inherit(self, parent: Mirror) -> None:
         if isinstance(parent, ValidatingMirror) and parent._begun:
@@ -137,3 +143,11 @@ class SettingsMirror[T]:
     def is_current(self) -> bool:
         """Whether the mirror is in sync with the cluster, even if a key is invalid; see :attr:`Mirror.is_current`."""
         return self._raw.is_current
+
+    @property
+    def last_error(self) -> KVError | None:
+        """An :class:`InvalidSettingsError` while a key is invalid, or else the error of a failed attempt to read them.
+
+        It is None again once the problem is solved. To detect an outage, use :attr:`is_current`.
+        """
+        return self._raw.last_error

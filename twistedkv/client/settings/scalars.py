@@ -3,7 +3,7 @@
 import math
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -74,7 +74,8 @@ def scalar_reader(annotation: object) -> Callable[[SettingNode], object] | None:
 
 def is_boolean(node: SettingNode) -> bool:
     """Whether the value is a Boolean in a dataclass or in a pydantic model, which also accepts single letters."""
-    return node.data().decode("utf-8-sig", "replace").strip().lower() in (*_BOOLEANS, "t", "f", "y", "n")
+    data = replace(node, usage={}).data()  # This test does not make the key a known one.
+    return data.decode("utf-8-sig", "replace").strip().lower() in (*_BOOLEANS, "t", "f", "y", "n")
 
 
 def choices_of(annotation: object) -> tuple[object, ...]:

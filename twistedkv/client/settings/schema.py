@@ -2,7 +2,7 @@
 
 import inspect
 from collections import ChainMap, abc
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import MISSING, InitVar, is_dataclass
 from datetime import timedelta
@@ -22,6 +22,7 @@ from typing import (
 
 from twistedkv.client.settings.scalars import choices_of, is_boolean, plain_value, scalar_reader
 from twistedkv.client.settings.tree import InvalidSettingsError, SettingNode, SettingsConflictError, find_members
+from twistedkv.pb.keys import as_bytes
 
 Reader = Callable[[SettingNode], Any]
 
@@ -34,6 +35,39 @@ _MIN_SECRET_LENGTH: Final = 6  # Shorter values are not redacted, because they a
 class _PydanticError(Protocol):
     def errors(self) -> list[dict[str, Any]]: ...
     def error_count(self) -> int: ...
+
+
+def load_settings[T](values: Mapping[str, str | bytes], kind: type[T], *, strict: bool = False) -> T:
+    """Create typed settings without a server: ``load_settings({"db/pool": "5"}, Settings)``.
+
+    The rules are those of ``mirror_settings``. But the order of the changes is unknown, so a key cannot override a part
+    of a JSON value.
+
+    Args:
+        values: the stored values, by the names of their keys without the prefix.
+        kind: a dataclass or a model of pydantic 2.
+        strict: also reject keys that belong to no field.
+
+    Raises:
+        InvalidSettingsError: a key is invalid, or a required key is missing.
+        TypeError: the class or the type of one of its fields is not supported.
+    """
+    stored = {as_bytes(name): as_bytes(value) for name, value in values.items()}
+    # Each value counts as newer than the keys below it, because that is the order which a mirror rejects.
+    root, problems = SettingNode.of(b"", stored, {key: -key.count(b"/") for key in stored}), {}
+    try:
+        settings = settings_reader(kind)(root)
+    except InvalidSettingsError as error:
+        problems = error.problems
+        # A conflict ends the reading early, so a key that was not read may still be known.
+        strict = strict and not isinstance(error, SettingsConflictError)
+    if strict:
+        invalid = tuple(key and f"{key}/" for key in problems)  # The same applies below an invalid key.
+        unknown = [key for key, is_read in root.usage.items() if not (is_read or key.startswith(invalid))]
+        problems = problems | {key: "unknown key" for key in unknown if key not in problems}
+    if problems:
+        raise InvalidSettingsError(problems)
+    return settings
 
 
 def settings_reader[T](kind: type[T]) -> Callable[[SettingNode], T]:
@@ -51,7 +85,7 @@ def _read_root(read: Reader, root: SettingNode) -> Any:
     try:
         return read(root)
     except InvalidSettingsError as error:
-        raise InvalidSettingsError(error.problems) from None
+        raise type(error)(error.problems) from None
     # No stored value may end a mirror, not even one that causes another error, such as a list in a set.
     except Exception as error:
         raise root.invalid(f"creating the object has raised {type(error).__name__}") from None
@@ -264,8 +298,9 @@ def _read_mapping(entries: Reader, read_name: Reader, read_value: Reader, node: 
     if not (node.has_value or node.children or node.paths):
         raise node.invalid("the key is missing")
     members = entries(node)
-    names = _read_all(partial(read_name, member.part(name)) for name, member in members.items())
-    values = _read_all(partial(read_value, member) for member in members.values())
+    reads = [partial(read_name, member.part(name)) for name, member in members.items()]
+    results = _read_all(reads + [partial(read_value, member) for member in members.values()])
+    names, values = results[: len(members)], results[len(members) :]
     mapping: dict[object, object] = {}
     for name, value, member in zip(names, values, members.values(), strict=True):
         if mapping.setdefault(name, value) is not value and mapping[name] != value:

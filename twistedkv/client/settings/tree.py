@@ -45,6 +45,7 @@ class SettingNode:
         children: the next level of the tree. Repeated and final slashes are ignored.
         paths: each stored key at any depth below this one, by the exact rest of its name.
         rival: a key with another value, whose name differs only in repeated slashes.
+        usage: whether each key of the tree, and each name in a record's JSON value, has been read. All nodes share it.
     """
 
     key: str
@@ -54,6 +55,7 @@ class SettingNode:
     children: dict[str, SettingNode] = field(default_factory=dict)
     paths: dict[str, SettingNode] = field(default_factory=dict)
     rival: str = ""
+    usage: dict[str, bool] = field(default_factory=dict, compare=False, repr=False)
 
     @classmethod
     def of(
@@ -67,14 +69,15 @@ class SettingNode:
             """The nodes from the root to a folder, each with the position at which the rest of a path begins."""
             found = [(root, int(folder.startswith("/") and not prefix.endswith(b"/")))]
             for name in re.finditer("[^/]+", folder):
-                node = found[-1][0].children.setdefault(name[0], cls(root.key + folder[: name.end()]))
+                node = found[-1][0].children.setdefault(name[0], cls(root.key + folder[: name.end()], usage=root.usage))
                 found.append((node, name.end() + 1))
             return found
 
         for key in sorted(values):
             path = key.removeprefix(prefix).decode(errors="replace")
             folder, slash, name = path.rpartition("/")
-            leaf = cls(root.key + path, values[key], revision=revisions[key] if revisions else 0)
+            leaf = cls(root.key + path, values[key], revision=revisions[key] if revisions else 0, usage=root.usage)
+            root.usage[leaf.key] = not (name or leaf.stored)  # An empty folder key needs no field.
             for node, start in ancestors(folder + slash) if path else ():
                 if name or leaf.stored or "//" in f"/{path[start:]}":  # Consul stores a folder as an empty key.
                     node.paths[path[start:]] = leaf._in_place_of(node.paths.get(path[start:]))
@@ -127,10 +130,11 @@ class SettingNode:
 
     def part(self, decoded: object) -> SettingNode:
         """Return a node for a part of this key's JSON value, or for its name."""
-        return SettingNode(self.key, None, decoded, self.revision)
+        return SettingNode(self.key, None, decoded, self.revision, usage=self.usage)
 
     def data(self) -> bytes:
         """Return the value as it is stored."""
+        self.usage[self.key] = True
         if self.rival:
             raise self.conflict(f"{self.rival!r} has another value for this setting; delete one of the two keys")
         return self.text().encode() if self.stored is None else self.stored
@@ -182,6 +186,9 @@ class SettingNode:
         else:
             raise self._conflict_with(next(iter(keys.values())))
         merged = {name: self.part(part) for name, part in parts.items()}
+        for name in parts if fields else ():
+            path = f"{self.key}/{name}"  # Another class of a union may already have read this name.
+            self.usage[path] = self.usage.get(path) or _normalized(name) in fields
         for name, key in keys.items():
             part = merged.get(name)
             if part and not key.has_value:

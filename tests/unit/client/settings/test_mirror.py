@@ -42,6 +42,16 @@ class SettingsMirrorTests(MemoryClusterCase):
         self.enter()
         self.assertEqual(assert_type(self.settings.current, Limits), Limits(10))
 
+    def test_last_error(self) -> None:
+        """The error names the invalid key until that is corrected."""
+        self.enter()
+        self.put(low="none")
+        error = self.settings.last_error
+        assert isinstance(error, InvalidSettingsError)
+        self.assertEqual(list(error.problems), ["s/low"])
+        self.put(low="1")
+        self.assertIsNone(self.settings.last_error)
+
     def test_transaction(self) -> None:
         """The callback gets one object for a transaction, none for an unknown key, and the default after a deletion."""
         self.enter()

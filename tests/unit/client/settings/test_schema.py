@@ -11,7 +11,7 @@ from typing import Annotated, Any, ClassVar, Literal, NewType
 import pydantic
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.client import InvalidSettingsError
+from twistedkv.client import InvalidSettingsError, load_settings
 from twistedkv.client.settings.schema import settings_reader
 from twistedkv.client.settings.tree import SettingNode
 from twistedkv.pb.keys import as_bytes
@@ -237,3 +237,50 @@ class SchemaTests(SynchronousTestCase):
             self.assertRaisesRegex(TypeError, r"One\.x", settings_reader, make_dataclass("One", [("x", annotation)]))
         for kind in dict, Database("h"), make_dataclass("One", [("x", "Undefined")]):
             self.assertRaises(TypeError, settings_reader, kind)
+
+
+class LoadTests(SynchronousTestCase):
+    def problems(self, kind, values):
+        return set(self.assertRaises(InvalidSettingsError, load_settings, values, kind, strict=True).problems)
+
+    def test_unknown_keys_are_ignored_by_default(self):
+        self.assertEqual(load_settings({"host": "a", "poolsize": "1"}, Database), Database("a"))
+
+    def test_all_problems_at_once(self):
+        values = {"db/hots": "a", "db/pool_size": "fifty", "tag": "x"}
+        self.assertEqual(self.problems(Shop, values), {*values, "db/host"})
+        values = {"apiToken": "t", "listen": "eighty", "cache/sise": "1"}
+        self.assertEqual(self.problems(Model, values), {"listen", "cache/sise"})
+
+    def test_known_and_unknown(self):
+        """Each form that a mirror reads is known, and each key that it ignores is reported."""
+        for annotation, known, unknown in (
+            (int, {"X": "1"}, "X/note"),
+            (int | None, {"x": ""}, "y"),
+            (list[str], {"x/0": "a", "x/": ""}, "x/first"),
+            (list[str], {"x/0": "a"}, "x/0/note"),
+            (dict[str, bool], {"x/beta": "on"}, "x/beta/owner"),
+            (dict[str, Database], {"x/a/host": "a", "x/a/POOL-SIZE": "1"}, "x/a/port"),
+            (Database | Cache, {"x/size": "1"}, "x/sise"),
+            (Database, {"x": '{"host": "a"}'}, "x/port"),
+            (Any, {"x/a/0": "1", "x/b": "{}"}, "y/a"),
+        ):
+            for kind in classes_with(annotation):
+                load_settings(known, kind, strict=True)
+                self.assertEqual(self.problems(kind, known | {unknown: "text"}), {unknown})
+
+    def test_unknown_name_in_json(self):
+        for kind in classes_with(Database):
+            self.assertEqual(self.problems(kind, {"x": '{"host": "a", "pool": 1}'}), {"x/pool"})
+
+    def test_error_does_not_make_other_keys_unknown(self):
+        for annotation, values, invalid in (
+            (tuple[int, int], {"x/0": "1"}, "x"),
+            (dict[int, int], {"x/a": "1", "x/2": "1"}, "x/a"),
+            (Database, {"x/host": "a", "x/HOST": "b", "x/pool_size": "1"}, "x/HOST"),
+        ):
+            self.assertEqual(self.problems(classes_with(annotation)[0], values), {invalid})
+
+    def test_result_that_depends_on_the_order(self):
+        """A mirror rejects these keys if the list is newer, so they do not pass a check."""
+        self.assertEqual(self.problems(classes_with(list[str])[0], {"x": '["new"]', "x/0": "old"}), {"x"})
