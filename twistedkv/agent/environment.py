@@ -18,7 +18,7 @@ from twistedkv.agent.reads import TrackedReads, text_of
 from twistedkv.agent.retries import RetryReporter
 from twistedkv.agent.supervisor import SignalForwarder
 from twistedkv.agent.supervisor.restarts import RestartLock, RestartTiming, Supervisor
-from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.kv.rangereader import RangeReader, quorum_error
 from twistedkv.client.settings.tree import SettingNode
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
@@ -156,6 +156,12 @@ def _text(node: SettingNode) -> str:
     return text_of(node.key.encode(), node.stored or b"")
 
 
+def _folder_of(text: str) -> bytes:
+    """Append a slash if necessary, because the prefix settings/shop must not match settings/shopping."""
+    prefix = text.encode(errors="surrogateescape")
+    return prefix + b"/" if prefix[-1:].isalnum() else prefix
+
+
 @dataclass
 class ProgramEnvironment:
     """A program's environment variables, from the keys below some prefixes. Later prefixes override earlier ones."""
@@ -165,18 +171,19 @@ class ProgramEnvironment:
     allowed: Sequence[str]
     separator: str = "_"
     name_prefix: str = ""
+    allow_stale: bool = False  # This applies only to the first read. A later one could go back in time.
 
-    async def read(self) -> dict[str, str]:
+    async def read(self, *, serializable: bool = False) -> dict[str, str]:
         """Read all variables at one revision. Raises CommandError if a program cannot have them."""
-        self._reads = TrackedReads(self.channel)
+        self._reads = TrackedReads(self.channel, serializable=serializable)
         variables: dict[str, str] = {}
-        for prefix in (text.encode(errors="surrogateescape") for text in self.prefixes):
-            # The prefix settings/shop must not match settings/shopping.
-            folder = prefix + b"/" if prefix[-1:].isalnum() else prefix
+        for folder in map(_folder_of, self.prefixes):
             pairs = await self._reads.read(folder, True)
             revisions = None
             if self.separator != "_":
-                reader = RangeReader(self.channel, folder, self._reads.revision, keys_only=True)
+                reader = RangeReader(
+                    self.channel, folder, self._reads.revision, keys_only=True, serializable=serializable
+                )
                 revisions = {pair.key: pair.mod_revision async for page in reader.pages() for pair in page}
             variables |= variables_of(
                 pairs, folder, self.allowed, self.separator, self.name_prefix, revisions, variables
@@ -188,8 +195,12 @@ class ProgramEnvironment:
         return variables
 
     async def first(self) -> dict[str, str]:
-        """Like :meth:`read`, with a warning if there are no variables."""
-        if not (variables := await self.read()):
+        """Like :meth:`read`, with a warning if there are no variables, or if they may be stale."""
+        outage = await quorum_error(self.channel, _folder_of(self.prefixes[0])) if self.allow_stale else None
+        variables = await self.read(serializable=outage is not None)
+        if outage is not None:
+            say(f"using the keys of revision {self._reads.revision}, which may be stale: {outage.text}")
+        if not variables:
             say(f"there are no keys below {' or '.join(self.prefixes)}")
         return variables
 

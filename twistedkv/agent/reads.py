@@ -50,8 +50,9 @@ class _UnreadableError(PermissionDeniedError):
 class TrackedReads:
     """Reads keys at the revision of the first read, and remembers them in order to wait for their changes."""
 
-    def __init__(self, channel: Channel) -> None:
+    def __init__(self, channel: Channel, *, serializable: bool = False) -> None:
         self._channel = channel
+        self._serializable = serializable
         self.revision = 0
         self._read: dict[_Keys, dict[bytes, bytes]] = {}
 
@@ -97,7 +98,9 @@ class TrackedReads:
                 timer.cancel()
 
     async def _fetch(self, keys: _Keys) -> dict[bytes, bytes]:
-        reader = RangeReader(self._channel, keys.name, self.revision, is_prefix=keys.is_prefix)
+        reader = RangeReader(
+            self._channel, keys.name, self.revision, is_prefix=keys.is_prefix, serializable=self._serializable
+        )
         try:
             pairs = [pair async for page in reader.pages() for pair in page if pair.key.endswith(keys.ending)]
         except PermissionDeniedError:

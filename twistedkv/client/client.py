@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
+from functools import partial
 from itertools import count
 from typing import Any, cast, overload
 
@@ -413,44 +414,57 @@ class Client:
         """
         return Leading(self.channel, as_bytes(election), as_bytes(value), in_whole_seconds(ttl_s))
 
-    def mirror(self, prefix: str | bytes, on_change: Callable[[Change], object] | None = None) -> Mirror:
+    def mirror(
+        self, prefix: str | bytes, on_change: Callable[[Change], object] | None = None, *, allow_stale: bool = False
+    ) -> Mirror:
         """Return a mapping of all keys with a prefix that stays up to date: ``async with kv.mirror("a/") as keys``.
 
         Args:
             on_change: called with each :class:`Change` after the mapping is updated. If it is an ``async`` function,
                 each call is awaited before the next one.
+            allow_stale: start even without a quorum, with one member's data, which is not current.
         """
-        return Mirror(self.channel, as_bytes(prefix), on_change)
+        return Mirror(self.channel, as_bytes(prefix), on_change, allow_stale=allow_stale)
 
     def mirror_text(
-        self, prefix: str | bytes, on_change: Callable[[str, str | None], object] | None = None
+        self,
+        prefix: str | bytes,
+        on_change: Callable[[str, str | None], object] | None = None,
+        *,
+        allow_stale: bool = False,
     ) -> DecodedMirror[str]:
         """Like :meth:`mirror`, but the values are strings, and the keys are strings without the prefix.
 
         Args:
             on_change: called with such a key and its new value, or with None if the key no longer has a value.
         """
-        return DecodedMirror(self.mirror, prefix, bytes.decode, on_change)
+        return DecodedMirror(partial(self.mirror, allow_stale=allow_stale), prefix, bytes.decode, on_change)
 
     def mirror_json(
-        self, prefix: str | bytes, on_change: Callable[[str, Any], object] | None = None
+        self, prefix: str | bytes, on_change: Callable[[str, Any], object] | None = None, *, allow_stale: bool = False
     ) -> DecodedMirror[Any]:
         """Like :meth:`mirror_text`, for values that are JSON."""
-        return DecodedMirror(self.mirror, prefix, json.loads, on_change)
+        return DecodedMirror(partial(self.mirror, allow_stale=allow_stale), prefix, json.loads, on_change)
 
     def mirror_settings[T](
-        self, prefix: str | bytes, kind: type[T], on_change: Callable[[T], object] | None = None
+        self,
+        prefix: str | bytes,
+        kind: type[T],
+        on_change: Callable[[T], object] | None = None,
+        *,
+        allow_stale: bool = False,
     ) -> SettingsMirror[T]:
         """Mirror the keys with a prefix into an object: ``kv.mirror_settings("shop/", Settings)``.
 
         Args:
             kind: a dataclass or a model of pydantic 2. Each field has the key of its name below ``prefix``.
             on_change: called with the new object after each valid change, and once for a whole transaction.
+            allow_stale: see :meth:`mirror`.
 
         Raises:
             TypeError: the class or the type of one of its fields is not supported.
         """
-        return SettingsMirror(self.channel, as_bytes(prefix), kind, on_change)
+        return SettingsMirror(self.channel, as_bytes(prefix), kind, on_change, allow_stale=allow_stale)
 
     def register(
         self,
@@ -481,9 +495,13 @@ class Client:
             raise TypeError(f"the tag must be one string, not {tag!r}")
         return passing(await read_statuses(self.channel, name, tag))
 
-    def catalog(self, name: str = "") -> Catalog:
-        """Watch the instances of a service, or of all services: ``async with kv.catalog("web") as catalog``."""
-        return Catalog(self.channel, name)
+    def catalog(self, name: str = "", *, allow_stale: bool = False) -> Catalog:
+        """Watch the instances of a service, or of all services: ``async with kv.catalog("web") as catalog``.
+
+        Args:
+            allow_stale: see :meth:`mirror`.
+        """
+        return Catalog(self.channel, name, allow_stale=allow_stale)
 
     # --- other calls -------------------------------------------------------------------------------------------------
 

@@ -62,6 +62,7 @@ def _name_part(_: click.Context, option: click.Parameter, text: str) -> str:
 @click.option(
     "--allow", multiple=True, metavar="NAME", help="Allow a key to set this environment variable, such as PATH."
 )
+@click.option("--allow-stale", is_flag=True, help="Without a quorum, start with the keys of any member that responds.")
 @click.option(
     "--restart-group",
     metavar="NAME",
@@ -93,6 +94,7 @@ def run(
     name_prefix: str,
     on_change: str | signal.Signals | None,
     allow: Sequence[str],
+    allow_stale: bool,
     restart_group: str | None,
     settle_s: float,
     signals_group: bool,
@@ -119,7 +121,12 @@ def run(
         raise CommandError("specify a prefix and a program: run --env PREFIX -- PROGRAM", ExitStatus.BAD_ARGUMENTS)
     path, allowed = find_program(program[0]), [name.upper() for names in allow for name in names.split(",")]
     source = partial(
-        ProgramEnvironment, prefixes=prefixes, allowed=allowed, separator=separator, name_prefix=name_prefix
+        ProgramEnvironment,
+        prefixes=prefixes,
+        allowed=allowed,
+        separator=separator,
+        name_prefix=name_prefix,
+        allow_stale=allow_stale,
     )
     if on_change is not None:
         # Later prefixes often differ between the instances of a service, for example by the machine's name.

@@ -25,9 +25,12 @@ class BlockingCatalog(BlockingContext):
         timeout_s: for the first read, if there was no ``with`` block.
     """
 
-    def __init__(self, connect: Callable[[], tuple[LoopThread, Client]], name: str, timeout_s: float) -> None:
+    def __init__(
+        self, connect: Callable[[], tuple[LoopThread, Client]], name: str, timeout_s: float, allow_stale: bool = False
+    ) -> None:
         self._connect = connect
         self._name = name
+        self._allow_stale = allow_stale
         self._timeout_s = timeout_s
         self._catalogs: dict[LoopThread, Catalog] = {}  # Only the catalog of this process is in use.
 
@@ -101,7 +104,7 @@ class BlockingCatalog(BlockingContext):
         thread, client = self._connect()
         catalog = self._catalogs.get(thread)
         if catalog is None:  # If several threads get here, they all use the catalog that is stored first.
-            catalog = self._catalogs.setdefault(thread, client.catalog(self._name))
+            catalog = self._catalogs.setdefault(thread, client.catalog(self._name, allow_stale=self._allow_stale))
         if not catalog.has_begun:
             try:
                 thread.run(catalog.begin, timeout_s)

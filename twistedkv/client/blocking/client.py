@@ -334,43 +334,56 @@ class BlockingClient:
         thread, client = self._connect()
         return BlockingLeading(thread, client.leading(election, value, ttl_s))
 
-    def mirror(self, prefix: str | bytes, on_change: Callable[[Change], object] | None = None) -> BlockingMirror:
+    def mirror(
+        self, prefix: str | bytes, on_change: Callable[[Change], object] | None = None, *, allow_stale: bool = False
+    ) -> BlockingMirror:
         """A mapping of all keys with a prefix that is always up to date: ``config = kv.mirror("config/")``.
 
         Args:
             on_change: called for each change after the mapping has it, in a thread of its own.
+            allow_stale: start even without a quorum, with one member's data, which is not current.
         """
-        return self._copies.add(BlockingMirror(self._connect, prefix, on_change, self._timeout_s))
+        return self._copies.add(BlockingMirror(self._connect, prefix, on_change, self._timeout_s, allow_stale))
 
     def mirror_text(
-        self, prefix: str | bytes, on_change: Callable[[str, str | None], object] | None = None
+        self,
+        prefix: str | bytes,
+        on_change: Callable[[str, str | None], object] | None = None,
+        *,
+        allow_stale: bool = False,
     ) -> BlockingDecodedMirror[str]:
         """Like :meth:`mirror`, but the values are strings, and the keys are strings without the prefix.
 
         Args:
             on_change: called with such a key and its new value, or with None if the key no longer has a value.
         """
-        return BlockingDecodedMirror(self.mirror, prefix, bytes.decode, on_change)
+        return BlockingDecodedMirror(partial(self.mirror, allow_stale=allow_stale), prefix, bytes.decode, on_change)
 
     def mirror_json(
-        self, prefix: str | bytes, on_change: Callable[[str, Any], object] | None = None
+        self, prefix: str | bytes, on_change: Callable[[str, Any], object] | None = None, *, allow_stale: bool = False
     ) -> BlockingDecodedMirror[Any]:
         """Like :meth:`mirror_text`, for values that are JSON."""
-        return BlockingDecodedMirror(self.mirror, prefix, json.loads, on_change)
+        return BlockingDecodedMirror(partial(self.mirror, allow_stale=allow_stale), prefix, json.loads, on_change)
 
     def mirror_settings[T](
-        self, prefix: str | bytes, kind: type[T], on_change: Callable[[T], object] | None = None
+        self,
+        prefix: str | bytes,
+        kind: type[T],
+        on_change: Callable[[T], object] | None = None,
+        *,
+        allow_stale: bool = False,
     ) -> BlockingSettingsMirror[T]:
         """Mirror the keys with a prefix into an object: ``kv.mirror_settings("shop/", Settings)``.
 
         Args:
             kind: a dataclass or a model of pydantic 2. Each field has the key of its name below ``prefix``.
             on_change: called with the new object after each valid change, and once for a whole transaction.
+            allow_stale: see :meth:`mirror`.
 
         Raises:
             TypeError: the class or the type of one of its fields is not supported.
         """
-        raw = BlockingValidatingMirror(self._connect, prefix, kind, on_change, self._timeout_s)
+        raw = BlockingValidatingMirror(self._connect, prefix, kind, on_change, self._timeout_s, allow_stale)
         return BlockingSettingsMirror(self._copies.add(raw))
 
     def register(
@@ -395,9 +408,13 @@ class BlockingClient:
         """Return the passing instances of a service, or of all services, optionally only those with a tag."""
         return self._run(lambda kv: kv.services(name, tag))
 
-    def catalog(self, name: str = "") -> BlockingCatalog:
-        """The instances of a service, or of all, always up to date: ``catalog = kv.catalog("web")``."""
-        return self._copies.add(BlockingCatalog(self._connect, name, self._timeout_s))
+    def catalog(self, name: str = "", *, allow_stale: bool = False) -> BlockingCatalog:
+        """The instances of a service, or of all, always up to date: ``catalog = kv.catalog("web")``.
+
+        Args:
+            allow_stale: see :meth:`mirror`.
+        """
+        return self._copies.add(BlockingCatalog(self._connect, name, self._timeout_s, allow_stale))
 
     # --- other calls -------------------------------------------------------------------------------------------------
 

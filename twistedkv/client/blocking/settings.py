@@ -28,8 +28,9 @@ class BlockingValidatingMirror[T](BlockingMirror):
         kind: type[T],
         on_change: Callable[[T], object] | None,
         timeout_s: float,
+        allow_stale: bool,
     ) -> None:
-        super().__init__(connect, prefix, passing_settings(on_change), timeout_s)
+        super().__init__(connect, prefix, passing_settings(on_change), timeout_s, allow_stale)
         self._read = settings_reader(kind)
         self._kind = kind
 
@@ -41,7 +42,7 @@ class BlockingValidatingMirror[T](BlockingMirror):
         return cast(ValidatingMirror[T], self._current(self._timeout_s)).settings
 
     def _new_mirror(self, client: Client, on_change: Callable[[Change], object] | None) -> Mirror:
-        return ValidatingMirror(client.channel, as_bytes(self._prefix), self._read, on_change)
+        return ValidatingMirror(client.channel, as_bytes(self._prefix), self._read, on_change, self._allow_stale)
 
 
 class BlockingSettingsMirror[T](BlockingContext):

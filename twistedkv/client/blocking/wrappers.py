@@ -370,9 +370,11 @@ class BlockingMirror(BlockingContext, Mapping[Any, bytes]):  # See Mirror for wh
         prefix: str | bytes,
         on_change: Callable[[Change], object] | None,
         timeout_s: float,
+        allow_stale: bool = False,
     ) -> None:
         self._connect = connect
         self._prefix = prefix
+        self._allow_stale = allow_stale
         self._on_change = on_change
         self._timeout_s = timeout_s
         self._mirrors: dict[LoopThread, Mirror] = {}  # Only the mirror of this process is in use.
@@ -431,7 +433,7 @@ class BlockingMirror(BlockingContext, Mapping[Any, bytes]):  # See Mirror for wh
             return False
 
     def _new_mirror(self, client: Client, on_change: Callable[[Change], object] | None) -> Mirror:
-        return client.mirror(self._prefix, on_change)
+        return client.mirror(self._prefix, on_change, allow_stale=self._allow_stale)
 
     def _current(self, timeout_s: float | None) -> Mirror:
         """Return the mirror that belongs to this process. Starts it on first use, and again after a fork."""

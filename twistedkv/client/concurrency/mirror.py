@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 from twistedkv.client.awaitable import call_async, is_cancellation
 from twistedkv.client.concurrency.basemirror import BaseMirror
 from twistedkv.client.kv.changes import Change, change_of
-from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.kv.rangereader import RangeReader, quorum_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import LASTING
 from twistedkv.errors import KVError
@@ -37,6 +37,7 @@ class Mirror(BaseMirror, Mapping[Any, bytes]):
 
     Args:
         on_change: called for each change after the mapping is updated. Calls of an ``async`` function do not overlap.
+        allow_stale: start even without a quorum, with one member's data, which is not current.
 
     Attributes:
         revision: the revision of the last change that the mirror includes.
@@ -47,8 +48,16 @@ class Mirror(BaseMirror, Mapping[Any, bytes]):
             or after the client was closed during the block.
     """
 
-    def __init__(self, channel: Channel, prefix: bytes, on_change: Callable[[Change], object] | None) -> None:
+    def __init__(
+        self,
+        channel: Channel,
+        prefix: bytes,
+        on_change: Callable[[Change], object] | None,
+        *,
+        allow_stale: bool = False,
+    ) -> None:
         super().__init__(channel, prefix)
+        self._allow_stale = allow_stale
         self._on_change = on_change
         self._values: dict[bytes, bytes] = {}
         self._unreported: deque[Change] = deque()
@@ -97,11 +106,15 @@ class Mirror(BaseMirror, Mapping[Any, bytes]):
         return self._values
 
     async def _attempt(self) -> None:
-        reader = RangeReader(self._channel, self._prefix)
+        # Only the first read may be stale. A later one could go back in time.
+        outage = await quorum_error(self._channel, self._prefix) if self._allow_stale and not self._begun else None
+        reader = RangeReader(self._channel, self._prefix, serializable=outage is not None)
         values = await self._read_values(reader)
         before, self._values, self.revision = self._values, values, reader.revision
         differing = [key for key in before | values if before.get(key) != values.get(key)] if self._begun else []
         changes = self._process([Change(key, values.get(key), self.revision, before.get(key)) for key in differing])
+        if outage is not None:
+            self._begin_despite(outage)
         if self._begun and not self._was_beyond_quota:
             self._succeeded()
         self._report(changes)

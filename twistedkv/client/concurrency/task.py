@@ -2,7 +2,7 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Final, Self
+from typing import Final, NoReturn, Self
 
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
@@ -156,6 +156,11 @@ class PersistentTask(ABC):
         self._last_error = None
         self._backoff.reset()
         self._notify()
+
+    def _begin_despite(self, error: KVError) -> NoReturn:
+        """End this attempt with an error, but let the block begin with the data that the attempt has read."""
+        self._begun = True
+        raise error
 
     def _ended(self, failure: Failure) -> None:
         self._failure = failure

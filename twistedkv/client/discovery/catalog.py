@@ -20,7 +20,7 @@ from twistedkv.client.discovery.mergedwatch import MergedWatch
 from twistedkv.client.discovery.nodes import NODES
 from twistedkv.client.discovery.outages import GRACE_S, OutageDetector, ProbeReply, ServerProbe
 from twistedkv.client.discovery.statuses import STATUSES, Status, passing
-from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.kv.rangereader import RangeReader, quorum_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import CompactedError, KVError, PermissionDeniedError
 from twistedkv.pb.keys import prefix_range
@@ -82,6 +82,7 @@ class Catalog(PersistentTask):
         name: follow only this service, which needs only the permissions for its keys.
         probe: to share with other catalogs of the channel.
         with_nodes: also follow the nodes of agents, if the user may read them. Only :meth:`subscribe` reports them.
+        allow_stale: start even without a quorum, with one member's data, which is not current.
 
     Attributes:
         is_loaded: whether the services have been read. Until then, the catalog is empty.
@@ -92,13 +93,20 @@ class Catalog(PersistentTask):
     """
 
     def __init__(
-        self, channel: Channel, name: str = "", *, probe: ServerProbe | None = None, with_nodes: bool = False
+        self,
+        channel: Channel,
+        name: str = "",
+        *,
+        probe: ServerProbe | None = None,
+        with_nodes: bool = False,
+        allow_stale: bool = False,
     ) -> None:
         if name and not is_service_name(name):
             raise ValueError(f"{name!r} cannot be the name of a service; use lower-case letters, digits, _ and -")
         super().__init__(channel, f"follow the service {name}" if name else "follow the services")
         self.is_loaded = False
         self._name = name
+        self._allow_stale = allow_stale
         folder = name.encode() + b"/" if name else b""
         self._listed, self._reported = SERVICES + folder, STATUSES + folder
         self._probe = probe or ServerProbe(channel)
@@ -242,10 +250,13 @@ class Catalog(PersistentTask):
             self._watch = None
 
     async def _read(self) -> None:
-        listed = RangeReader(self._channel, self._listed)
+        # Only the first read may be stale. A later one could go back in time.
+        outage = await quorum_error(self._channel, self._listed) if self._allow_stale and not self._begun else None
+        reader = partial(RangeReader, self._channel, serializable=outage is not None)
+        listed = reader(self._listed)
         pairs = await _pairs_of(listed)
         try:
-            pairs += await _pairs_of(RangeReader(self._channel, self._reported, listed.revision))
+            pairs += await _pairs_of(reader(self._reported, listed.revision))
         except PermissionDeniedError:
             if self._has_statuses:
                 advice = "to see failing and disabled instances, grant the permission to read the prefix {prefix}"
@@ -255,13 +266,17 @@ class Catalog(PersistentTask):
             self._has_statuses = True
         try:
             if self._has_nodes:
-                pairs += await _pairs_of(RangeReader(self._channel, NODES, listed.revision))
+                pairs += await _pairs_of(reader(NODES, listed.revision))
         except PermissionDeniedError:
             self._has_nodes = False
             advice = "to see nodes without services, grant the permission to read the prefix {prefix}, and restart"
             _log.info(advice, prefix=NODES.decode())
         self._entries.replace(pairs)
         self._revision = listed.revision
+        if outage is not None:
+            self.is_loaded, self._read_revision = True, self._revision
+            self._publish()
+            self._begin_despite(outage)
         self._publish_soon()
 
     async def _follow(self, watch: MergedWatch, *others: MergedWatch) -> None:

@@ -5,9 +5,10 @@ from contextlib import aclosing
 from typing import Final
 
 from twistedkv.client.awaitable import Iteration
-from twistedkv.client.transport.channel import Channel
-from twistedkv.client.transport.retry import is_transient
-from twistedkv.errors import Code, KVError, RateLimitedError
+from twistedkv.client.transport.channel import TIMEOUT_S, Channel
+from twistedkv.client.transport.endpoints import ConnectError
+from twistedkv.client.transport.retry import is_outage, is_transient
+from twistedkv.errors import Code, KVError, RateLimitedError, RPCError
 from twistedkv.pb.keys import FROM_KEY, prefix_end
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import RANGE, RANGE_STREAM
@@ -17,6 +18,9 @@ _FIRST_PAGE: Final = 100
 _LARGEST_PAGE: Final = 5000  # Pages are limited because other clients wait while the server collects one.
 # The target size of a page. The number of keys for it is estimated from the previous page.
 _PAGE_BYTES: Final = 1 << 20
+# The shares of the timeout for which a reader waits for a quorum. The rest is for the stale read or the error.
+_QUORUM_SHARE: Final = 0.4
+_LOGIN_SHARE: Final = 0.9
 
 
 class RangeReader:
@@ -29,6 +33,7 @@ class RangeReader:
         revision: 0 for the latest.
         keys_only: do not read the values.
         is_prefix: False: read only the key ``prefix`` itself.
+        serializable: read the server's own copy, which needs no quorum and may be stale.
 
     Attributes:
         revision: the revision of the data. Unless you have chosen it, it is 0 until the first page has been read.
@@ -40,13 +45,21 @@ class RangeReader:
     """
 
     def __init__(
-        self, channel: Channel, prefix: bytes, revision: int = 0, keys_only: bool = False, is_prefix: bool = True
+        self,
+        channel: Channel,
+        prefix: bytes,
+        revision: int = 0,
+        keys_only: bool = False,
+        is_prefix: bool = True,
+        *,
+        serializable: bool = False,
     ) -> None:
         self._channel = channel
         self.prefix = prefix
         self._next = prefix or b"\0" if is_prefix else prefix  # The smallest key is b"\0".
         self._end = prefix_end(prefix) if is_prefix else prefix + b"\0"
         self._keys_only = keys_only
+        self._serializable = serializable
         self._limit = _LARGEST_PAGE if keys_only else _FIRST_PAGE
         self._can_stream = True
         self.is_done = False
@@ -136,8 +149,34 @@ class RangeReader:
 
     def _request(self, limit: int = 0) -> RangeRequest:
         return RangeRequest(
-            key=self._next, range_end=self._end, limit=limit, revision=self.revision, keys_only=self._keys_only
+            key=self._next,
+            range_end=self._end,
+            limit=limit,
+            revision=self.revision,
+            keys_only=self._keys_only,
+            serializable=self._serializable,
         )
+
+
+async def quorum_error(channel: Channel, prefix: bytes) -> KVError | None:
+    """Return the reason if the keys with a prefix can only be read with ``serializable`` now, and otherwise None.
+
+    Raises:
+        KVError: such a read would fail too, because no server can be reached, or the user is not logged in.
+    """
+    timeout_s = min(channel.timeout_s, TIMEOUT_S) * (_LOGIN_SHARE if channel.needs_login else _QUORUM_SHARE)
+    try:
+        await channel.unary(RANGE, RangeRequest(key=prefix or b"\0", count_only=True), timeout_s, require_leader=True)
+    except ConnectError:
+        raise
+    except KVError as error:
+        if not is_outage(error):
+            return None  # The read itself reports a refusal, with the keys that it asks for.
+        if channel.needs_login:
+            advice = "a login with a password needs a quorum, so use a client certificate for stale reads"
+            raise RPCError(error.code, f"{error.text}; {advice}") from error
+        return error
+    return None
 
 
 def exceeds_memory(error: KVError) -> bool:

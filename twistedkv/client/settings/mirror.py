@@ -43,8 +43,9 @@ class ValidatingMirror[T](Mirror):
         prefix: bytes,
         read: Callable[[SettingNode], T],
         on_change: Callable[[Change], object] | None,
+        allow_stale: bool,
     ) -> None:
-        super().__init__(channel, prefix, on_change)
+        super().__init__(channel, prefix, on_change, allow_stale=allow_stale)
         self._read = read
         self._problems: dict[str, str] = {}
         self._revisions: dict[bytes, int] = {}  # The revision of each key's last change.
@@ -118,8 +119,16 @@ class SettingsMirror[T]:
         InvalidSettingsError: a key is invalid, or a required key is missing, when the block begins.
     """
 
-    def __init__(self, channel: Channel, prefix: bytes, kind: type[T], on_change: Callable[[T], object] | None) -> None:
-        self._raw = ValidatingMirror(channel, prefix, settings_reader(kind), passing_settings(on_change))
+    def __init__(
+        self,
+        channel: Channel,
+        prefix: bytes,
+        kind: type[T],
+        on_change: Callable[[T], object] | None,
+        *,
+        allow_stale: bool = False,
+    ) -> None:
+        self._raw = ValidatingMirror(channel, prefix, settings_reader(kind), passing_settings(on_change), allow_stale)
         self._description = f"<mirror of {as_text(prefix)!r} as {kind.__name__}>"
 
     def __repr__(self) -> str:

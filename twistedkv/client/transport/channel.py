@@ -71,6 +71,7 @@ _NEW_TOKEN_WAIT_S: Final = 1.0  # A call that has a doubted token waits at most 
 # After these errors, the client logs in again, and gets a new token or learns that it needs none. Source: etcd
 # client/v3/retry_interceptor.go
 _TOKEN_ERRORS: Final = (InvalidAuthTokenError, OldAuthRevisionError, UserEmptyError)
+_HAS_LEADER: Final = ("hasleader", "true")
 # These methods concern the member that receives the call.
 _MEMBER_METHODS: Final = frozenset(
     {methods.STATUS, methods.DEFRAGMENT, methods.SNAPSHOT, methods.HASH, methods.HASH_KV}
@@ -188,6 +189,11 @@ class Channel:
         return self.endpoints if self._members is None else self._members.without_removed(self.endpoints)
 
     @property
+    def needs_login(self) -> bool:
+        """Whether the next call must first exchange the password for a token."""
+        return self._login is not None and self._token is None
+
+    @property
     def login_fields(self) -> dict[str, str]:
         """The header fields that identify the user in an HTTP request; empty without a password or a token."""
         if self._login is not None:
@@ -216,6 +222,7 @@ class Channel:
         *,
         max_wait_s: float = inf,
         on_send: Callable[[], None] | None = None,
+        require_leader: bool = False,
     ) -> R:
         """Make a call and return the response.
 
@@ -223,6 +230,7 @@ class Channel:
             timeout_s: the timeout for all attempts together; None for the channel's default, ``inf`` for no limit.
             max_wait_s: how long to wait for the user's rate limit, if that should be less than the timeout allows.
             on_send: called before each attempt.
+            require_leader: let a server without a leader refuse the call at once, so that the next one is tried.
 
         Raises:
             ConnectError: no server could be reached.
@@ -242,6 +250,8 @@ class Channel:
                 raise RPCError(Code.DEADLINE_EXCEEDED, f"{NO_REPLY} {timeout_s:g} s")
             if on_send is not None:
                 on_send()
+            if require_leader:
+                metadata = (*metadata, _HAS_LEADER)
             reply = await client.unary(method.path, message, left_s if left_s < inf else None, metadata, self.limits)
             latency.traffic_bytes += CALL_BYTES + len(message) + len(reply)
             return reply
@@ -271,7 +281,7 @@ class Channel:
         """
 
         async def begin(client: GrpcClient, metadata: Metadata) -> StreamingCall[Q, R]:
-            more = (("hasleader", "true"),) if require_leader else ()
+            more = (_HAS_LEADER,) if require_leader else ()
             return StreamingCall(
                 method,
                 client,
@@ -377,7 +387,7 @@ class Channel:
             if client is None or link in search.tried or self._closed:
                 link, client = await search.next_server()
             try:
-                if self._login is not None and self._token is None:
+                if self.needs_login:
                     await self._await_login(link, client, until_s)
                 elif self._is_token_doubted:
                     await self._try_login(link, client, until_s, _is_local(method, request))
