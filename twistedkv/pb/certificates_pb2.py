@@ -25,57 +25,57 @@ _sym_db = _symbol_database.Default()
 from twistedkv.pb import rpc_pb2 as twistedkv_dot_pb_dot_rpc__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ftwistedkv/pb/certificates.proto\x12\ttwistedkv\x1a\x16twistedkv/pb/rpc.proto\"\xb7\x01\n\tAuthority\x12\x14\n\x0c\x63\x65rtificates\x18\x01 \x03(\x0c\x12\x1f\n\x05stage\x18\x02 \x01(\x0e\x32\x10.twistedkv.Stage\x12\r\n\x05since\x18\x03 \x01(\x03\x12\x10\n\x08\x66inishes\x18\x04 \x01(\x08\x12\x11\n\tis_forced\x18\x05 \x01(\x08\x12,\n\x0cpredecessors\x18\x1e \x03(\x0b\x32\x16.twistedkv.Predecessor\x12\x11\n\trestarted\x18\x1f \x03(\t\"=\n\x0bPredecessor\x12\x13\n\x0b\x63\x65rtificate\x18\x01 \x01(\x0c\x12\x19\n\x11\x63ross_certificate\x18\x02 \x01(\x0c\"\x88\x02\n\x06Issued\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\"\n\x03use\x18\x03 \x01(\x0e\x32\x15.twistedkv.Issued.Use\x12\x0e\n\x06issuer\x18\x04 \x01(\t\x12\x0f\n\x07\x65xpires\x18\x05 \x01(\x03\x12\x0e\n\x06member\x18\x06 \x01(\x04\x12\x12\n\nis_revoked\x18\x07 \x01(\x08\x12\x13\n\x0bredeemed_by\x18\x08 \x01(\t\x12\x10\n\x08promotes\x18\x1e \x01(\x08\"S\n\x03Use\x12\n\n\x06\x43LIENT\x10\x00\x12\n\n\x06SERVER\x10\x01\x12\x08\n\x04PEER\x10\x02\x12\x13\n\x0fUSER_INVITATION\x10\x03\x12\x15\n\x11MEMBER_INVITATION\x10\x04\"\xa6\x01\n\x08Progress\x12\x0e\n\x06member\x18\x01 \x01(\x04\x12\x11\n\tauthority\x18\x02 \x01(\t\x12\x1f\n\x05stage\x18\x03 \x01(\x0e\x32\x10.twistedkv.Stage\x12\x0c\n\x04keys\x18\x04 \x03(\t\x12\x11\n\tconnected\x18\x05 \x03(\t\x12\x13\n\x0bgo_programs\x18\x1e \x03(\t\x12 \n\x18sends_cross_certificates\x18\x1f \x01(\x08\"\xb1\x01\n\x06Record\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12)\n\tauthority\x18\x02 \x01(\x0b\x32\x14.twistedkv.AuthorityH\x00\x12#\n\x06issued\x18\x03 \x01(\x0b\x32\x11.twistedkv.IssuedH\x00\x12\'\n\x08progress\x18\x04 \x01(\x0b\x32\x13.twistedkv.ProgressH\x00\x12\x12\n\nis_deleted\x18\x05 \x01(\x08\x42\t\n\x07\x63ontent\",\n\x06\x43hange\x12\"\n\x07records\x18\x01 \x03(\x0b\x32\x11.twistedkv.Record\"o\n\rInviteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tis_member\x18\x02 \x01(\x08\x12\x12\n\npublic_key\x18\x03 \x01(\x0c\x12\x17\n\x0f\x61llows_loopback\x18\x04 \x01(\x08\x12\x10\n\x08promotes\x18\x1e \x01(\x08\"\xd0\x01\n\nInvitation\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tis_member\x18\x02 \x01(\x08\x12\x11\n\tendpoints\x18\x03 \x03(\t\x12\x0c\n\x04pins\x18\x04 \x03(\x0c\x12\x13\n\x0b\x63\x65rtificate\x18\x05 \x01(\x0c\x12\x0e\n\x06secret\x18\x06 \x01(\x0c\x12\x12\n\nis_replica\x18( \x01(\x08\x12\x15\n\rstays_learner\x18) \x01(\x08\x12\x0e\n\x06member\x18\x32 \x01(\x04\x12\x0f\n\x07\x61\x64\x64ress\x18\x33 \x01(\t\x12\x0f\n\x07proxies\x18\x34 \x03(\t\"i\n\x0eInviteResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12)\n\ninvitation\x18\x02 \x01(\x0b\x32\x15.twistedkv.Invitation\"\x85\x01\n\rRedeemRequest\x12\x10\n\x08requests\x18\x01 \x03(\x0c\x12\r\n\x05hosts\x18\x02 \x03(\t\x12\x11\n\tpeer_urls\x18\x03 \x03(\t\x12\x0e\n\x06member\x18\x32 \x01(\x04\x12\x1c\n\x0f\x65ncryption_keys\x18\x33 \x01(\tH\x00\x88\x01\x01\x42\x12\n\x10_encryption_keys\"\xa7\x01\n\x0eRedeemResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x14\n\x0c\x63\x65rtificates\x18\x02 \x03(\x0c\x12\x13\n\x0b\x61uthorities\x18\x03 \x01(\x0c\x12\x13\n\x0b\x63lient_urls\x18\x04 \x03(\t\x12\x11\n\tpeer_urls\x18\x05 \x03(\t\x12\x14\n\x0cmax_learners\x18\x06 \x01(\x04\"!\n\x0cRenewRequest\x12\x11\n\tis_forced\x18\x01 \x01(\x08\"g\n\rRenewResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x13\n\x0b\x63\x65rtificate\x18\x02 \x01(\x0c\x12\x13\n\x0b\x61uthorities\x18\x03 \x01(\x0c\"\r\n\x0bListRequest\"2\n\rRevokeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0b\x63\x65rtificate\x18\x02 \x01(\x0c\"K\n\rRotateRequest\x12\x10\n\x08\x66inishes\x18\x01 \x01(\x08\x12\x11\n\tis_forced\x18\x02 \x01(\x08\x12\x15\n\rare_restarted\x18\x1e \x01(\x08\"#\n\x0c\x41\x64optRequest\x12\x13\n\x0bprivate_key\x18\x01 \x01(\x0c\"\xc7\x01\n\x0c\x43onfirmation\x12\x0e\n\x06member\x18\x01 \x01(\t\x12\x30\n\x07outcome\x18\x02 \x01(\x0e\x32\x1f.twistedkv.Confirmation.Outcome\x12\x13\n\x0b\x63lient_urls\x18\x03 \x03(\t\"`\n\x07Outcome\x12\r\n\tNO_ANSWER\x10\x00\x12\r\n\tCONFIRMED\x10\x01\x12\x0f\n\x0bPORT_CLOSED\x10\x02\x12\x13\n\x0f\x45\x41RLIER_RELEASE\x10\x03\x12\x11\n\rNOT_FOLLOWING\x10\x04\"\xf3\x01\n\x10RegisterResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\'\n\tauthority\x18\x02 \x01(\x0b\x32\x14.twistedkv.Authority\x12!\n\x06issued\x18\x03 \x03(\x0b\x32\x11.twistedkv.Issued\x12\x13\n\x0bwaiting_for\x18\x04 \x03(\t\x12\x11\n\toutsiders\x18\x05 \x03(\t\x12\r\n\x05notes\x18\x1e \x03(\t\x12.\n\rconfirmations\x18\x06 \x03(\x0b\x32\x17.twistedkv.Confirmation*;\n\x05Stage\x12\n\n\x06STEADY\x10\x00\x12\x0c\n\x08TRUSTING\x10\x01\x12\x0b\n\x07\x43LIENTS\x10\x02\x12\x0b\n\x07SERVERS\x10\x03\x32\xc6\x03\n\x0c\x43\x65rtificates\x12=\n\x06Invite\x12\x18.twistedkv.InviteRequest\x1a\x19.twistedkv.InviteResponse\x12=\n\x06Redeem\x12\x18.twistedkv.RedeemRequest\x1a\x19.twistedkv.RedeemResponse\x12:\n\x05Renew\x12\x17.twistedkv.RenewRequest\x1a\x18.twistedkv.RenewResponse\x12;\n\x04List\x12\x16.twistedkv.ListRequest\x1a\x1b.twistedkv.RegisterResponse\x12?\n\x06Revoke\x12\x18.twistedkv.RevokeRequest\x1a\x1b.twistedkv.RegisterResponse\x12?\n\x06Rotate\x12\x18.twistedkv.RotateRequest\x1a\x1b.twistedkv.RegisterResponse\x12=\n\x05\x41\x64opt\x12\x17.twistedkv.AdoptRequest\x1a\x1b.twistedkv.RegisterResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ftwistedkv/pb/certificates.proto\x12\ttwistedkv\x1a\x16twistedkv/pb/rpc.proto\"\xb7\x01\n\tAuthority\x12\x14\n\x0c\x63\x65rtificates\x18\x01 \x03(\x0c\x12\x1f\n\x05stage\x18\x02 \x01(\x0e\x32\x10.twistedkv.Stage\x12\r\n\x05since\x18\x03 \x01(\x03\x12\x10\n\x08\x66inishes\x18\x04 \x01(\x08\x12\x11\n\tis_forced\x18\x05 \x01(\x08\x12,\n\x0cpredecessors\x18\x1e \x03(\x0b\x32\x16.twistedkv.Predecessor\x12\x11\n\trestarted\x18\x1f \x03(\t\"=\n\x0bPredecessor\x12\x13\n\x0b\x63\x65rtificate\x18\x01 \x01(\x0c\x12\x19\n\x11\x63ross_certificate\x18\x02 \x01(\x0c\"\x9d\x02\n\x06Issued\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\"\n\x03use\x18\x03 \x01(\x0e\x32\x15.twistedkv.Issued.Use\x12\x0e\n\x06issuer\x18\x04 \x01(\t\x12\x0f\n\x07\x65xpires\x18\x05 \x01(\x03\x12\x0e\n\x06member\x18\x06 \x01(\x04\x12\x12\n\nis_revoked\x18\x07 \x01(\x08\x12\x13\n\x0bredeemed_by\x18\x08 \x01(\t\x12\x10\n\x08promotes\x18\x1e \x01(\x08\x12\x13\n\x0b\x61\x63\x63\x65ss_ends\x18\x1f \x01(\x03\"S\n\x03Use\x12\n\n\x06\x43LIENT\x10\x00\x12\n\n\x06SERVER\x10\x01\x12\x08\n\x04PEER\x10\x02\x12\x13\n\x0fUSER_INVITATION\x10\x03\x12\x15\n\x11MEMBER_INVITATION\x10\x04\"\xa6\x01\n\x08Progress\x12\x0e\n\x06member\x18\x01 \x01(\x04\x12\x11\n\tauthority\x18\x02 \x01(\t\x12\x1f\n\x05stage\x18\x03 \x01(\x0e\x32\x10.twistedkv.Stage\x12\x0c\n\x04keys\x18\x04 \x03(\t\x12\x11\n\tconnected\x18\x05 \x03(\t\x12\x13\n\x0bgo_programs\x18\x1e \x03(\t\x12 \n\x18sends_cross_certificates\x18\x1f \x01(\x08\"\xb1\x01\n\x06Record\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12)\n\tauthority\x18\x02 \x01(\x0b\x32\x14.twistedkv.AuthorityH\x00\x12#\n\x06issued\x18\x03 \x01(\x0b\x32\x11.twistedkv.IssuedH\x00\x12\'\n\x08progress\x18\x04 \x01(\x0b\x32\x13.twistedkv.ProgressH\x00\x12\x12\n\nis_deleted\x18\x05 \x01(\x08\x42\t\n\x07\x63ontent\",\n\x06\x43hange\x12\"\n\x07records\x18\x01 \x03(\x0b\x32\x11.twistedkv.Record\"|\n\rInviteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tis_member\x18\x02 \x01(\x08\x12\x12\n\npublic_key\x18\x03 \x01(\x0c\x12\x17\n\x0f\x61llows_loopback\x18\x04 \x01(\x08\x12\x10\n\x08promotes\x18\x1e \x01(\x08\x12\x0b\n\x03ttl\x18\x1f \x01(\x04\"\xe5\x01\n\nInvitation\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tis_member\x18\x02 \x01(\x08\x12\x11\n\tendpoints\x18\x03 \x03(\t\x12\x0c\n\x04pins\x18\x04 \x03(\x0c\x12\x13\n\x0b\x63\x65rtificate\x18\x05 \x01(\x0c\x12\x0e\n\x06secret\x18\x06 \x01(\x0c\x12\x13\n\x0b\x61\x63\x63\x65ss_ends\x18\x1f \x01(\x03\x12\x12\n\nis_replica\x18( \x01(\x08\x12\x15\n\rstays_learner\x18) \x01(\x08\x12\x0e\n\x06member\x18\x32 \x01(\x04\x12\x0f\n\x07\x61\x64\x64ress\x18\x33 \x01(\t\x12\x0f\n\x07proxies\x18\x34 \x03(\t\"i\n\x0eInviteResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12)\n\ninvitation\x18\x02 \x01(\x0b\x32\x15.twistedkv.Invitation\"\x85\x01\n\rRedeemRequest\x12\x10\n\x08requests\x18\x01 \x03(\x0c\x12\r\n\x05hosts\x18\x02 \x03(\t\x12\x11\n\tpeer_urls\x18\x03 \x03(\t\x12\x0e\n\x06member\x18\x32 \x01(\x04\x12\x1c\n\x0f\x65ncryption_keys\x18\x33 \x01(\tH\x00\x88\x01\x01\x42\x12\n\x10_encryption_keys\"\xa7\x01\n\x0eRedeemResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x14\n\x0c\x63\x65rtificates\x18\x02 \x03(\x0c\x12\x13\n\x0b\x61uthorities\x18\x03 \x01(\x0c\x12\x13\n\x0b\x63lient_urls\x18\x04 \x03(\t\x12\x11\n\tpeer_urls\x18\x05 \x03(\t\x12\x14\n\x0cmax_learners\x18\x06 \x01(\x04\"!\n\x0cRenewRequest\x12\x11\n\tis_forced\x18\x01 \x01(\x08\"g\n\rRenewResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x13\n\x0b\x63\x65rtificate\x18\x02 \x01(\x0c\x12\x13\n\x0b\x61uthorities\x18\x03 \x01(\x0c\"\r\n\x0bListRequest\"2\n\rRevokeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0b\x63\x65rtificate\x18\x02 \x01(\x0c\"K\n\rRotateRequest\x12\x10\n\x08\x66inishes\x18\x01 \x01(\x08\x12\x11\n\tis_forced\x18\x02 \x01(\x08\x12\x15\n\rare_restarted\x18\x1e \x01(\x08\"#\n\x0c\x41\x64optRequest\x12\x13\n\x0bprivate_key\x18\x01 \x01(\x0c\"\xc7\x01\n\x0c\x43onfirmation\x12\x0e\n\x06member\x18\x01 \x01(\t\x12\x30\n\x07outcome\x18\x02 \x01(\x0e\x32\x1f.twistedkv.Confirmation.Outcome\x12\x13\n\x0b\x63lient_urls\x18\x03 \x03(\t\"`\n\x07Outcome\x12\r\n\tNO_ANSWER\x10\x00\x12\r\n\tCONFIRMED\x10\x01\x12\x0f\n\x0bPORT_CLOSED\x10\x02\x12\x13\n\x0f\x45\x41RLIER_RELEASE\x10\x03\x12\x11\n\rNOT_FOLLOWING\x10\x04\"\xf3\x01\n\x10RegisterResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\'\n\tauthority\x18\x02 \x01(\x0b\x32\x14.twistedkv.Authority\x12!\n\x06issued\x18\x03 \x03(\x0b\x32\x11.twistedkv.Issued\x12\x13\n\x0bwaiting_for\x18\x04 \x03(\t\x12\x11\n\toutsiders\x18\x05 \x03(\t\x12\r\n\x05notes\x18\x1e \x03(\t\x12.\n\rconfirmations\x18\x06 \x03(\x0b\x32\x17.twistedkv.Confirmation*;\n\x05Stage\x12\n\n\x06STEADY\x10\x00\x12\x0c\n\x08TRUSTING\x10\x01\x12\x0b\n\x07\x43LIENTS\x10\x02\x12\x0b\n\x07SERVERS\x10\x03\x32\xc6\x03\n\x0c\x43\x65rtificates\x12=\n\x06Invite\x12\x18.twistedkv.InviteRequest\x1a\x19.twistedkv.InviteResponse\x12=\n\x06Redeem\x12\x18.twistedkv.RedeemRequest\x1a\x19.twistedkv.RedeemResponse\x12:\n\x05Renew\x12\x17.twistedkv.RenewRequest\x1a\x18.twistedkv.RenewResponse\x12;\n\x04List\x12\x16.twistedkv.ListRequest\x1a\x1b.twistedkv.RegisterResponse\x12?\n\x06Revoke\x12\x18.twistedkv.RevokeRequest\x1a\x1b.twistedkv.RegisterResponse\x12?\n\x06Rotate\x12\x18.twistedkv.RotateRequest\x1a\x1b.twistedkv.RegisterResponse\x12=\n\x05\x41\x64opt\x12\x17.twistedkv.AdoptRequest\x1a\x1b.twistedkv.RegisterResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'twistedkv.pb.certificates_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_STAGE']._serialized_start=2487
-  _globals['_STAGE']._serialized_end=2546
+  _globals['_STAGE']._serialized_start=2542
+  _globals['_STAGE']._serialized_end=2601
   _globals['_AUTHORITY']._serialized_start=71
   _globals['_AUTHORITY']._serialized_end=254
   _globals['_PREDECESSOR']._serialized_start=256
   _globals['_PREDECESSOR']._serialized_end=317
   _globals['_ISSUED']._serialized_start=320
-  _globals['_ISSUED']._serialized_end=584
-  _globals['_ISSUED_USE']._serialized_start=501
-  _globals['_ISSUED_USE']._serialized_end=584
-  _globals['_PROGRESS']._serialized_start=587
-  _globals['_PROGRESS']._serialized_end=753
-  _globals['_RECORD']._serialized_start=756
-  _globals['_RECORD']._serialized_end=933
-  _globals['_CHANGE']._serialized_start=935
-  _globals['_CHANGE']._serialized_end=979
-  _globals['_INVITEREQUEST']._serialized_start=981
-  _globals['_INVITEREQUEST']._serialized_end=1092
-  _globals['_INVITATION']._serialized_start=1095
-  _globals['_INVITATION']._serialized_end=1303
-  _globals['_INVITERESPONSE']._serialized_start=1305
-  _globals['_INVITERESPONSE']._serialized_end=1410
-  _globals['_REDEEMREQUEST']._serialized_start=1413
-  _globals['_REDEEMREQUEST']._serialized_end=1546
-  _globals['_REDEEMRESPONSE']._serialized_start=1549
-  _globals['_REDEEMRESPONSE']._serialized_end=1716
-  _globals['_RENEWREQUEST']._serialized_start=1718
-  _globals['_RENEWREQUEST']._serialized_end=1751
-  _globals['_RENEWRESPONSE']._serialized_start=1753
-  _globals['_RENEWRESPONSE']._serialized_end=1856
-  _globals['_LISTREQUEST']._serialized_start=1858
-  _globals['_LISTREQUEST']._serialized_end=1871
-  _globals['_REVOKEREQUEST']._serialized_start=1873
-  _globals['_REVOKEREQUEST']._serialized_end=1923
-  _globals['_ROTATEREQUEST']._serialized_start=1925
-  _globals['_ROTATEREQUEST']._serialized_end=2000
-  _globals['_ADOPTREQUEST']._serialized_start=2002
-  _globals['_ADOPTREQUEST']._serialized_end=2037
-  _globals['_CONFIRMATION']._serialized_start=2040
-  _globals['_CONFIRMATION']._serialized_end=2239
-  _globals['_CONFIRMATION_OUTCOME']._serialized_start=2143
-  _globals['_CONFIRMATION_OUTCOME']._serialized_end=2239
-  _globals['_REGISTERRESPONSE']._serialized_start=2242
-  _globals['_REGISTERRESPONSE']._serialized_end=2485
-  _globals['_CERTIFICATES']._serialized_start=2549
-  _globals['_CERTIFICATES']._serialized_end=3003
+  _globals['_ISSUED']._serialized_end=605
+  _globals['_ISSUED_USE']._serialized_start=522
+  _globals['_ISSUED_USE']._serialized_end=605
+  _globals['_PROGRESS']._serialized_start=608
+  _globals['_PROGRESS']._serialized_end=774
+  _globals['_RECORD']._serialized_start=777
+  _globals['_RECORD']._serialized_end=954
+  _globals['_CHANGE']._serialized_start=956
+  _globals['_CHANGE']._serialized_end=1000
+  _globals['_INVITEREQUEST']._serialized_start=1002
+  _globals['_INVITEREQUEST']._serialized_end=1126
+  _globals['_INVITATION']._serialized_start=1129
+  _globals['_INVITATION']._serialized_end=1358
+  _globals['_INVITERESPONSE']._serialized_start=1360
+  _globals['_INVITERESPONSE']._serialized_end=1465
+  _globals['_REDEEMREQUEST']._serialized_start=1468
+  _globals['_REDEEMREQUEST']._serialized_end=1601
+  _globals['_REDEEMRESPONSE']._serialized_start=1604
+  _globals['_REDEEMRESPONSE']._serialized_end=1771
+  _globals['_RENEWREQUEST']._serialized_start=1773
+  _globals['_RENEWREQUEST']._serialized_end=1806
+  _globals['_RENEWRESPONSE']._serialized_start=1808
+  _globals['_RENEWRESPONSE']._serialized_end=1911
+  _globals['_LISTREQUEST']._serialized_start=1913
+  _globals['_LISTREQUEST']._serialized_end=1926
+  _globals['_REVOKEREQUEST']._serialized_start=1928
+  _globals['_REVOKEREQUEST']._serialized_end=1978
+  _globals['_ROTATEREQUEST']._serialized_start=1980
+  _globals['_ROTATEREQUEST']._serialized_end=2055
+  _globals['_ADOPTREQUEST']._serialized_start=2057
+  _globals['_ADOPTREQUEST']._serialized_end=2092
+  _globals['_CONFIRMATION']._serialized_start=2095
+  _globals['_CONFIRMATION']._serialized_end=2294
+  _globals['_CONFIRMATION_OUTCOME']._serialized_start=2198
+  _globals['_CONFIRMATION_OUTCOME']._serialized_end=2294
+  _globals['_REGISTERRESPONSE']._serialized_start=2297
+  _globals['_REGISTERRESPONSE']._serialized_end=2540
+  _globals['_CERTIFICATES']._serialized_start=2604
+  _globals['_CERTIFICATES']._serialized_end=3058
 # @@protoc_insertion_point(module_scope)

@@ -47,7 +47,7 @@ class Predecessor(_message.Message):
     def __init__(self, certificate: _Optional[bytes] = ..., cross_certificate: _Optional[bytes] = ...) -> None: ...
 
 class Issued(_message.Message):
-    __slots__ = ("key", "name", "use", "issuer", "expires", "member", "is_revoked", "redeemed_by", "promotes")
+    __slots__ = ("key", "name", "use", "issuer", "expires", "member", "is_revoked", "redeemed_by", "promotes", "access_ends")
     class Use(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         CLIENT: _ClassVar[Issued.Use]
@@ -69,6 +69,7 @@ class Issued(_message.Message):
     IS_REVOKED_FIELD_NUMBER: _ClassVar[int]
     REDEEMED_BY_FIELD_NUMBER: _ClassVar[int]
     PROMOTES_FIELD_NUMBER: _ClassVar[int]
+    ACCESS_ENDS_FIELD_NUMBER: _ClassVar[int]
     key: str
     name: str
     use: Issued.Use
@@ -78,7 +79,8 @@ class Issued(_message.Message):
     is_revoked: bool
     redeemed_by: str
     promotes: bool
-    def __init__(self, key: _Optional[str] = ..., name: _Optional[str] = ..., use: _Optional[_Union[Issued.Use, str]] = ..., issuer: _Optional[str] = ..., expires: _Optional[int] = ..., member: _Optional[int] = ..., is_revoked: _Optional[bool] = ..., redeemed_by: _Optional[str] = ..., promotes: _Optional[bool] = ...) -> None: ...
+    access_ends: int
+    def __init__(self, key: _Optional[str] = ..., name: _Optional[str] = ..., use: _Optional[_Union[Issued.Use, str]] = ..., issuer: _Optional[str] = ..., expires: _Optional[int] = ..., member: _Optional[int] = ..., is_revoked: _Optional[bool] = ..., redeemed_by: _Optional[str] = ..., promotes: _Optional[bool] = ..., access_ends: _Optional[int] = ...) -> None: ...
 
 class Progress(_message.Message):
     __slots__ = ("member", "authority", "stage", "keys", "connected", "go_programs", "sends_cross_certificates")
@@ -119,27 +121,30 @@ class Change(_message.Message):
     def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ...) -> None: ...
 
 class InviteRequest(_message.Message):
-    __slots__ = ("name", "is_member", "public_key", "allows_loopback", "promotes")
+    __slots__ = ("name", "is_member", "public_key", "allows_loopback", "promotes", "ttl")
     NAME_FIELD_NUMBER: _ClassVar[int]
     IS_MEMBER_FIELD_NUMBER: _ClassVar[int]
     PUBLIC_KEY_FIELD_NUMBER: _ClassVar[int]
     ALLOWS_LOOPBACK_FIELD_NUMBER: _ClassVar[int]
     PROMOTES_FIELD_NUMBER: _ClassVar[int]
+    TTL_FIELD_NUMBER: _ClassVar[int]
     name: str
     is_member: bool
     public_key: bytes
     allows_loopback: bool
     promotes: bool
-    def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., public_key: _Optional[bytes] = ..., allows_loopback: _Optional[bool] = ..., promotes: _Optional[bool] = ...) -> None: ...
+    ttl: int
+    def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., public_key: _Optional[bytes] = ..., allows_loopback: _Optional[bool] = ..., promotes: _Optional[bool] = ..., ttl: _Optional[int] = ...) -> None: ...
 
 class Invitation(_message.Message):
-    __slots__ = ("name", "is_member", "endpoints", "pins", "certificate", "secret", "is_replica", "stays_learner", "member", "address", "proxies")
+    __slots__ = ("name", "is_member", "endpoints", "pins", "certificate", "secret", "access_ends", "is_replica", "stays_learner", "member", "address", "proxies")
     NAME_FIELD_NUMBER: _ClassVar[int]
     IS_MEMBER_FIELD_NUMBER: _ClassVar[int]
     ENDPOINTS_FIELD_NUMBER: _ClassVar[int]
     PINS_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
+    ACCESS_ENDS_FIELD_NUMBER: _ClassVar[int]
     IS_REPLICA_FIELD_NUMBER: _ClassVar[int]
     STAYS_LEARNER_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -151,12 +156,13 @@ class Invitation(_message.Message):
     pins: _containers.RepeatedScalarFieldContainer[bytes]
     certificate: bytes
     secret: bytes
+    access_ends: int
     is_replica: bool
     stays_learner: bool
     member: int
     address: str
     proxies: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., endpoints: _Optional[_Iterable[str]] = ..., pins: _Optional[_Iterable[bytes]] = ..., certificate: _Optional[bytes] = ..., secret: _Optional[bytes] = ..., is_replica: _Optional[bool] = ..., stays_learner: _Optional[bool] = ..., member: _Optional[int] = ..., address: _Optional[str] = ..., proxies: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., endpoints: _Optional[_Iterable[str]] = ..., pins: _Optional[_Iterable[bytes]] = ..., certificate: _Optional[bytes] = ..., secret: _Optional[bytes] = ..., access_ends: _Optional[int] = ..., is_replica: _Optional[bool] = ..., stays_learner: _Optional[bool] = ..., member: _Optional[int] = ..., address: _Optional[str] = ..., proxies: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class InviteResponse(_message.Message):
     __slots__ = ("header", "invitation")

@@ -112,6 +112,34 @@ class UsersCase(MemoryClusterCase):
         ]
 
 
+class LeastRightsTests(UsersCase):
+    def inviting(self, name, *roles, ttl_s=0):
+        grants = team_grants(["shop/"], [], is_read_only=True)
+        return self.begin(NewUser(self.channel(), name, grants, [].append, roles, is_read_only=True).invite(ttl_s))
+
+    def test_read_only_with_a_role(self):
+        self.add_role("common", {b"common/": READ})
+        for _ in range(2):
+            self.successResultOf(self.inviting("ci", "common"))
+        self.assertEqual(self.call(methods.USER_GET, pb.AuthUserGetRequest(name="ci")).roles, ["ci", "common"])
+        self.assertIn((b"shop/", READ), self.permissions("ci"))
+        self.assertEqual({kind for _, kind in self.permissions("ci")}, {READ})
+
+    def test_refusals_change_nothing(self):
+        """A missing role is refused, as are a role or an existing user that can write, and a server without TTLs."""
+        self.invite("writer", "other/")
+        before = self.revision()
+        for arguments in (("ci", "missing"), ("ci", "writer"), ("ci", "root"), ("writer",)):
+            self.failureResultOf(self.inviting(*arguments), KVError)
+        self.failureResultOf(self.inviting("ci", ttl_s=60), KVError)
+        self.assertEqual(self.revision(), before)
+
+    def test_role_without_authentication(self):
+        self.add_role("common", {b"common/": READ})
+        self.call(methods.AUTH_DISABLE, pb.AuthDisableRequest())
+        self.failureResultOf(self.begin(NewUser(self.channel(), "ci", [], [].append, ["common"]).invite()), KVError)
+
+
 class NewUserTests(UsersCase):
     def test_without_authentication(self):
         """Permissions that would not be enforced are refused. A workload has no access, so it can be prepared."""

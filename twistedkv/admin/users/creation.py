@@ -8,7 +8,7 @@ from twistedkv.admin.users.invitations import issue_invitation, valid_for
 from twistedkv.admin.users.roles import MARK, holders_of, permissions_of, roles_of
 from twistedkv.admin.users.teams import TeamGrant, grant_lines
 from twistedkv.client.transport.channel import Channel
-from twistedkv.errors import Code, KVError, RPCError, UserExistsError
+from twistedkv.errors import Code, KVError, RoleNotFoundError, RPCError, UserExistsError, UserNotFoundError
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission, UserAddOptions
@@ -25,22 +25,34 @@ class NewUser:
     Attributes:
         grants: the permissions for the role with the user's name. Without any, no role is created.
         report: gets each line about what was done, and each warning.
+        roles: existing roles that :meth:`invite` also grants.
+        is_read_only: whether :meth:`invite` refuses a user who could write through any role.
     """
 
     channel: Channel
     name: str
     grants: Sequence[TeamGrant]
     report: Callable[[str], None]
+    roles: Sequence[str] = ()
+    is_read_only: bool = False
 
-    async def invite(self) -> Invitation:
-        """Create whatever is missing of the user and its role, and return an invitation."""
+    async def invite(self, ttl_s: int = 0) -> Invitation:
+        """Create whatever is missing of the user and its roles, and return an invitation.
+
+        Args:
+            ttl_s: the time after which the invitation's certificate expires for good; 0 for one that is renewed.
+        """
         await self._check_role(is_invited=True)
+        await self._check_other_roles()
         # This comes first, so that nothing is created if the cluster cannot invite the user.
-        invitation = await issue_invitation(self.channel, InviteRequest(name=self.name))
+        invitation = await issue_invitation(self.channel, InviteRequest(name=self.name, ttl=ttl_s))
         if self.name != ROOT:  # root may still be given a password. Otherwise, `tkv auth enable` creates it.
             with suppress(UserExistsError):
                 await self._add_user("")
         await self._grant()
+        for role in self.roles:
+            await self.channel.unary(methods.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=self.name, role=role))
+            self.report(f"Granted {self.name} the role {role}.")
         return invitation
 
     async def create(self, password: str) -> None:
@@ -59,7 +71,7 @@ class NewUser:
     async def _check_role(self, *, is_invited: bool = False) -> None:
         """Refuse permissions that would not be enforced, and a role of this name that the user does not have."""
         channel, name = self.channel, self.name
-        if not self.grants:
+        if not (self.grants or self.roles):
             return
         if name == ROOT:
             raise RPCError(Code.INVALID_ARGUMENT, "root has all permissions; choose another name for a team")
@@ -70,7 +82,7 @@ class NewUser:
                 f"authentication is disabled, so {name} could read and delete all keys; first run "
                 "`tkv user add root` or `tkv user invite root`, and then `tkv auth enable`",
             )
-        if name not in (await channel.unary(methods.ROLE_LIST, pb.AuthRoleListRequest())).roles:
+        if not self.grants or name not in (await channel.unary(methods.ROLE_LIST, pb.AuthRoleListRequest())).roles:
             return
         holders = await holders_of(channel, name)
         if name not in holders:
@@ -82,11 +94,28 @@ class NewUser:
         if others := ", ".join(user for user in holders if user != name):
             self.report(f"The role {name} also applies to {others}.")
 
+    async def _check_other_roles(self) -> None:
+        """Refuse a role that does not exist, and for a read-only user, any role that can write."""
+        channel, roles = self.channel, list(self.roles)
+        if self.is_read_only:
+            with suppress(UserNotFoundError):
+                roles += await roles_of(channel, self.name)
+        for role in roles:
+            try:
+                can_write = role == ROOT or any(
+                    perm.permType != Permission.READ for perm in await permissions_of(channel, role)
+                )
+            except RoleNotFoundError as error:
+                raise RPCError(error.code, f"the role {role} does not exist; see `tkv role list`") from error
+            if can_write and self.is_read_only:
+                text = f"{self.name} would not be read-only, because the role {role} can write"
+                raise RPCError(Code.FAILED_PRECONDITION, f"{text}; choose another name or role")
+
     async def _add_user(self, password: str) -> None:
         options = UserAddOptions(no_password=not password)
         request = pb.AuthUserAddRequest(name=self.name, password=password, options=options)
         await self.channel.unary(methods.USER_ADD, request)
-        self.report(f"Created the user {self.name}{'' if self.grants else ', without roles'}.")
+        self.report(f"Created the user {self.name}{'' if self.grants or self.roles else ', without roles'}.")
         await self._warn_of_earlier_certificates()
 
     async def _warn_of_earlier_certificates(self) -> None:

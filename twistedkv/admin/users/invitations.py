@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 from twistedkv.config.addresses import is_local
 from twistedkv.config.urls import parse_url
-from twistedkv.errors import KVError
+from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb import methods
 
@@ -24,6 +24,8 @@ async def issue_invitation(channel: Channel, request: pb.InviteRequest) -> pb.In
     secret = Ed25519PrivateKey.generate()
     request.public_key = secret.public_key().public_bytes_raw()
     invitation = (await channel.unary(methods.INVITE, request, max(channel.timeout_s, _TIMEOUT_S))).invitation
+    if request.ttl and not invitation.access_ends:  # Nobody gets the secret, so the invitation cannot be used.
+        raise RPCError(Code.FAILED_PRECONDITION, "this server ignores the TTL of an invitation; upgrade it first")
     invitation.secret = secret.private_bytes_raw()
     if channel.verifies:  # Without verification, the members' certificates may not be valid for the proxy's address.
         invitation.proxies.extend(proxies_among(channel.known_endpoints, invitation.endpoints))

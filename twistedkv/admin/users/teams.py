@@ -1,7 +1,7 @@
 """The permissions that a team needs for its prefixes and services."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from twistedkv.agent.supervisor.restarts import RESTARTS, group_of
@@ -43,13 +43,15 @@ class TeamGrant:
         return other.key < end and (other.range_end == FROM_KEY or start < (other.range_end or other.key + b"\0"))
 
 
-def team_grants(prefixes: Sequence[str], services: Sequence[str]) -> list[TeamGrant]:
+def team_grants(prefixes: Sequence[str], services: Sequence[str], *, is_read_only: bool = False) -> list[TeamGrant]:
     """The permissions for these prefixes and services; none if both are empty.
 
     Raises:
         ValueError: a team cannot have such a prefix or service.
     """
     grants = [grant for prefix in prefixes for grant in _prefix_grants(prefix)]
+    if is_read_only:  # A reader cannot take the lock of a rolling restart.
+        grants = [replace(grant, kind=Permission.READ) for grant in grants if not grant.prefix.startswith(_SHARED)]
     for service in services:
         grants.append(TeamGrant(prefix_of(service), f"registering {service}"))
         grants.append(TeamGrant(STATUSES + service.encode() + b"/", f"health checks and maintenance of {service}"))

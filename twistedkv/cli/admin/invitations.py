@@ -5,6 +5,7 @@ import shlex
 import sysconfig
 from base64 import b64encode
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -15,6 +16,7 @@ from twistedkv.cli.admin.clustercerts import explaining_etcd, say
 from twistedkv.cli.command import Command
 from twistedkv.cli.encoding import key_bytes
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
+from twistedkv.cli.options import WholeSeconds
 from twistedkv.cli.output import show
 from twistedkv.cli.session import connected
 from twistedkv.errors import KVError
@@ -142,20 +144,30 @@ services_option = click.option(
 )
 
 
-def new_user(channel: Channel, name: str, prefixes: Sequence[str], services: Sequence[str]) -> NewUser:
-    """The user that a command creates for its options --prefix and --service."""
+def new_user(
+    channel: Channel,
+    name: str,
+    prefixes: Sequence[str],
+    services: Sequence[str],
+    roles: Sequence[str] = (),
+    read_only: bool = False,
+) -> NewUser:
+    """The user that a command creates for its options."""
     from twistedkv.admin.users.creation import NewUser  # slow to import
     from twistedkv.admin.users.teams import team_grants
 
     with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
-        grants = team_grants([key_bytes(prefix).decode() for prefix in prefixes], services)
-    return NewUser(channel, name, grants, say)
+        grants = team_grants([key_bytes(prefix).decode() for prefix in prefixes], services, is_read_only=read_only)
+    return NewUser(channel, name, grants, say, roles, read_only)
 
 
 @click.command("invite", cls=Command, example="user invite shop --prefix teams/shop/ --service shop")
 @click.argument("name")
 @prefixes_option
 @services_option
+@click.option("--read-only", is_flag=True, help="Let the user only read the keys of --prefix.")
+@click.option("--role", "roles", multiple=True, metavar="NAME", help="Grant the user this existing role. Repeatable.")
+@click.option("--ttl", "ttl_s", type=WholeSeconds(), help="End the access after this time, such as 1h or 90d.")
 @click.option(
     "--kubernetes-secret",
     "secret",
@@ -164,7 +176,14 @@ def new_user(channel: Channel, name: str, prefixes: Sequence[str], services: Seq
 )
 @connected
 async def invite_user(
-    channel: Channel, name: str, prefixes: Sequence[str], services: Sequence[str], secret: str | None
+    channel: Channel,
+    name: str,
+    prefixes: Sequence[str],
+    services: Sequence[str],
+    read_only: bool,
+    roles: Sequence[str],
+    ttl_s: int | None,
+    secret: str | None,
 ) -> None:
     """Create a user with access to its keys and services, and print the command with which it logs in.
 
@@ -176,15 +195,25 @@ async def invite_user(
     the rolling restarts of `tkv run`. A / is appended to a prefix that ends in a letter or digit. With either option,
     the user can also find all services.
 
-    Permissions are only added, so you can run the command again to add a prefix, or after a failure.
+    Permissions are only added, so you can run the command again to add a prefix, or after a failure. --read-only is
+    refused if any role of the user can write.
+
+    With --ttl, the certificate expires that long after this command, at most 365 days, and no renewal extends it. The
+    user and its other certificates stay.
     """
+    if read_only and (services or not (prefixes or roles)):
+        raise CommandError("--read-only requires --prefix or --role, and excludes --service", ExitStatus.BAD_ARGUMENTS)
+    if ttl_s is not None and ttl_s <= 0:
+        raise CommandError("--ttl must be at least one second", ExitStatus.BAD_ARGUMENTS)
     if secret is not None and not _SECRET_NAME.fullmatch(secret):
         text = f"a Secret cannot have the name {secret!r}; use lower-case letters, digits and dashes"
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
     if name.startswith(SCHEME):
         say("Warning: a workload with a certificate from its platform needs no invitation; use `tkv user add`.")
     with explaining_etcd():
-        invitation = await new_user(channel, name, prefixes, services).invite()
+        invitation = await new_user(channel, name, prefixes, services, roles, read_only).invite(ttl_s or 0)
+    if invitation.access_ends:
+        say(f"The access ends at {datetime.fromtimestamp(invitation.access_ends, UTC):%Y-%m-%d %H:%M:%S} UTC.")
     if secret is not None:
         await _show_secret(channel, invitation, secret)
         return

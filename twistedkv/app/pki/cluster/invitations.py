@@ -20,12 +20,21 @@ from twistedkv.app.pki.cluster.records import INVITATIONS, RegistryWriter, descr
 from twistedkv.app.pki.cluster.rotation import name_of
 from twistedkv.app.pki.cluster.trust import TrustedAuthorities, invalid, refusal
 from twistedkv.app.pki.files.clockrange import ClockRange
-from twistedkv.app.pki.files.signing import subject_names, subject_of
+from twistedkv.app.pki.files.signing import LEAF_DAYS, date_of, subject_names, subject_of
 from twistedkv.config.addresses import is_local
 from twistedkv.config.urls import MemberURL, parse_url
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.certificates import key_id
-from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, INVITED, PEER_NAME, PEM, SERVER_NAME
+from twistedkv.protocols.tls.issued import (
+    CLIENT_NAME,
+    DER,
+    INVITATION_NAME,
+    INVITED,
+    PEER_NAME,
+    PEM,
+    SERVER_NAME,
+    TEMPORARY,
+)
 from twistedkv.server.bootstrap.plan import lacks_key
 from twistedkv.server.membership.names import InvitedNames
 from twistedkv.server.membership.reconfiguration import Reconfiguration, parse_peer_urls
@@ -90,16 +99,23 @@ class InvitationIssuer:
         _check_name(request.name)
         if len(request.public_key) != _PUBLIC_KEY_BYTES:
             raise invalid("an invitation needs an Ed25519 key")
+        if request.ttl and (request.is_member or request.ttl > timedelta(days=LEAF_DAYS).total_seconds()):
+            raise invalid(f"only the invitation of a user can have a TTL, of at most {LEAF_DAYS} days")
         if request.is_member:
             await self._prepare_for_member(request)
         await self._reconciler.begin()
         # An etcd member would accept the invitation as a client's certificate.
         await self._certificate_peers.check(self._certificate_peers.outsiders())
+        if request.ttl:
+            await self._certificate_peers.check(self._membership.listed(), needs_ttl=True)
 
         public_key = Ed25519PublicKey.from_public_bytes(request.public_key)
         # Only the clock counts here: an invitation that allowed for a wrong clock could be a valid secret for years.
-        certificate = self._trust.issuer(for_client=True).invite(public_key, self._clock_range().now, INVITATION_LIFE)
+        now, ttl = self._clock_range().now, timedelta(seconds=request.ttl)
+        life = min(INVITATION_LIFE, ttl or INVITATION_LIFE)
+        certificate = self._trust.issuer(for_client=True).invite(public_key, now, life)
         issued = described(certificate)
+        issued.access_ends = int((now + ttl).timestamp()) if ttl else 0
         issued.name, issued.promotes = request.name, request.promotes
         issued.use = pb.Issued.MEMBER_INVITATION if request.is_member else pb.Issued.USER_INVITATION
         if self._registry.issued(issued.key) is not None:
@@ -111,6 +127,7 @@ class InvitationIssuer:
             endpoints=self._client_urls()[:_MAX_ENDPOINTS],
             pins=[bytes.fromhex(id_of(ca)) for ca in self._trust.authorities()],
             certificate=certificate.public_bytes(DER),
+            access_ends=issued.access_ends,
         )
 
     async def _prepare_for_member(self, request: pb.InviteRequest) -> None:
@@ -154,7 +171,7 @@ class InvitationIssuer:
             self._check_encryption_key(request)
 
         # Signing comes first, so that an invalid request does not use the invitation up.
-        certificates = self._for_member(keys, request) if is_member else [self._for_user(keys[0], invitation.name)]
+        certificates = self._for_member(keys, request) if is_member else [self._for_user(keys[0], invitation)]
         if not invitation.redeemed_by:
             await self._bind(invitation, key_ids, request.peer_urls)
         member = await self._add_member(request, key_ids[0], invitation.name) if is_member else None
@@ -195,8 +212,10 @@ class InvitationIssuer:
         if key not in theirs:
             raise refusal(f"{lacks_key(key, theirs)}; the invitation is still valid")
 
-    def _for_user(self, key: CertificatePublicKeyTypes, name: str) -> x509.Certificate:
-        return self._trust.issuer(for_client=True).issue(subject_of(name, INVITED), key, self._clock_range())
+    def _for_user(self, key: CertificatePublicKeyTypes, invitation: pb.Issued) -> x509.Certificate:
+        end = date_of(invitation.access_ends) if invitation.access_ends else None
+        subject = subject_of(invitation.name, INVITED, *([TEMPORARY] if end else []))
+        return self._trust.issuer(for_client=True).issue(subject, key, self._clock_range(), end=end)
 
     def _for_member(
         self, keys: Sequence[CertificatePublicKeyTypes], request: pb.RedeemRequest

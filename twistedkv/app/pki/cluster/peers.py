@@ -33,6 +33,7 @@ class _Status:
     obstacle: str  # Why the member cannot follow the registry; empty if it can.
     authorities: list[str]  # The IDs of the keys of the CAs that it trusts.
     has_key: bool  # Whether the member has the private key of each of those CAs.
+    knows_ttl: bool = True  # Whether it keeps the end of a temporary certificate. Members of 1.5.0 do not send this.
 
 
 @dataclass(kw_only=True, eq=False)
@@ -69,8 +70,11 @@ class CertificatePeers:
         is_of_another = issued.member != self.member_id and issued.member in self.membership.members
         return is_of_another and issued.key in self.registry.progress(issued.member).keys
 
-    async def check(self, members: Iterable[MemberInfo]) -> bool:
+    async def check(self, members: Iterable[MemberInfo], *, needs_ttl: bool = False) -> bool:
         """Check that these members can follow a registry with this member's CA.
+
+        Args:
+            needs_ttl: also check that none of them would extend a temporary certificate.
 
         Returns:
             Whether all of them have the CA's key.
@@ -87,6 +91,8 @@ class CertificatePeers:
             reason = status.obstacle
             if not reason and authority_id not in status.authorities:
                 reason = "it has another CA"
+            if not reason and needs_ttl and not status.knows_ttl:
+                raise refusal(f"{name_of(member)} would ignore the TTL of an invitation; upgrade that member first")
             if reason:
                 raise refusal(
                     f"{name_of(member)} cannot manage certificates, because {reason}; see tkv help certificates"
@@ -126,7 +132,7 @@ class CertificatePeers:
         if reply.status != 200:
             return _Status(obstacle="it runs etcd", authorities=[], has_key=False)
         fields = json.loads(reply.body)  # A later release may send more fields.
-        return _Status(obstacle=fields["obstacle"], authorities=fields["authorities"], has_key=fields["has_key"])
+        return _Status(fields["obstacle"], fields["authorities"], fields["has_key"], fields.get("knows_ttl", False))
 
     async def _answer_status(self, _: PeerRequest) -> CompleteResponse:
         authorities = [] if self.trust.excluded_because else self.files.authorities()

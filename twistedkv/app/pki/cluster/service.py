@@ -27,7 +27,16 @@ from twistedkv.errors import Code, RPCError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb.methods import ADOPT, INVITE, LIST_CERTIFICATES, REDEEM, RENEW, REVOKE, ROTATE
 from twistedkv.protocols.rpc import Call, ServerMethod
-from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, PEER_NAME, PEM, SERVER_NAME, key_id_in
+from twistedkv.protocols.tls.issued import (
+    CLIENT_NAME,
+    DER,
+    INVITATION_NAME,
+    PEER_NAME,
+    PEM,
+    SERVER_NAME,
+    TEMPORARY,
+    key_id_in,
+)
 from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.state.auth.store import ROOT
 from twistedkv.state.cluster.certificates import CertificateRegistry
@@ -94,8 +103,10 @@ class CertificateService:
         if not any(is_signed_by(old, ca) for ca in self.trust.authorities()):
             raise refusal("this certificate is not from the cluster's own CA; renew it where it was issued")
         response = pb.RenewResponse(authorities=self.trust.authorities_pem())
-        if request.is_forced or is_due(old, now) or not is_signed_by(old, issuer.certificate):
-            response.certificate = issuer.issue(old.subject, old.public_key(), self.clock_range()).public_bytes(PEM)
+        end = old.not_valid_after_utc if TEMPORARY in old.subject else None
+        if request.is_forced or (end is None and is_due(old, now)) or not is_signed_by(old, issuer.certificate):
+            new = issuer.issue(old.subject, old.public_key(), self.clock_range(), end=end)
+            response.certificate = new.public_bytes(PEM)
         return self._encoded(response)
 
     # --- for administrators --------------------------------------------------------------------------

@@ -53,9 +53,15 @@ class Issuer:
         now: datetime | ClockRange,
         days: int = LEAF_DAYS,
         hosts: Sequence[x509.GeneralName] = (),
+        end: datetime | None = None,
     ) -> x509.Certificate:
-        """A certificate for a server, a peer or a client, according to the common name in ``subject``."""
-        builder = _builder(subject, public_key, now, timedelta(days=days))
+        """A certificate for a server, a peer or a client, according to the common name in ``subject``.
+
+        Args:
+            end: when it expires, instead of after ``days``.
+        """
+        life = timedelta(days=days) if end is None else end - ClockRange.of(now).latest
+        builder = _builder(subject, public_key, now, life)
         builder = _constrained(builder, public_key, is_ca=False)
         builder = builder.add_extension(x509.ExtendedKeyUsage(_usages(subject)), critical=False)
         builder = builder.add_extension(self._key_identifier(), critical=False)

@@ -1,12 +1,14 @@
 """Who gets which certificate from the members, and who is refused."""
 
 from collections.abc import Iterable
+from datetime import timedelta
 
 from cryptography import x509
 from twisted.internet.defer import Deferred
 
 from tests.support.members.reconcilers import BEGIN, NEW_URL, ReconcilerCase, own_options, peer_with, redemption
 from tests.support.members.wires import removed
+from twistedkv.app.pki.cluster import peers
 from twistedkv.app.pki.cluster.records import RegistryWriter, id_of
 from twistedkv.app.pki.files.directory import read_certificate
 from twistedkv.app.pki.files.issuing import ensure_certificates, issue_user_certificate
@@ -45,6 +47,44 @@ class InvitationTests(ReconcilerCase):
         self.assertIn("used", self.refused("Redeem", redemption([new_key()]), invitation))
         listed = self.answer("List", pb.ListRequest()).issued
         self.assertEqual({each.key for each in listed if each.name == "shop"}, {id_of(invitation), id_of(got)})
+
+    def temporary(self, ttl_s: int, *, is_member: bool = False) -> pb.InviteRequest:
+        request = self.invitation("ci", is_member=is_member)
+        request.ttl = ttl_s
+        return request
+
+    def test_ttl(self) -> None:
+        """The certificate ends when the TTL has passed since the invitation, and no renewal extends it."""
+        end = self.now + timedelta(days=3)
+        invitation = self.answer("Invite", self.temporary(3 * 86_400)).invitation
+        self.jump(minutes=30)
+        (got,) = self.redeem(x509.load_der_x509_certificate(invitation.certificate), [new_key()], at=2)
+        self.assertLess(abs(got.not_valid_after_utc - end), timedelta(seconds=5))
+        self.assertTrue(names_its_user(got.public_bytes(DER)))
+        self.jump(hours=70)
+        self.assertEqual(self.renewed(got), got)
+        forced = x509.load_pem_x509_certificate(self.answer("Renew", pb.RenewRequest(is_forced=True), got).certificate)
+        self.assertEqual((forced.subject, forced.not_valid_after_utc), (got.subject, got.not_valid_after_utc))
+        self.jump(hours=2)
+        self.refused("Renew", pb.RenewRequest(), forced)
+
+    def test_short_or_invalid_ttl(self) -> None:
+        """An invitation does not outlast its TTL. A member cannot have one."""
+        invitation = self.answer("Invite", self.temporary(60)).invitation
+        self.jump(minutes=1)
+        self.refused("Redeem", redemption([new_key()]), x509.load_der_x509_certificate(invitation.certificate))
+        for request in (self.temporary(366 * 86_400), self.temporary(60, is_member=True)):
+            self.refused("Invite", request, code=INVALID)
+
+    def test_ttl_with_an_earlier_release(self) -> None:
+        """A TTL is refused while a member would extend the certificate."""
+        self.patch(
+            peers,
+            "asdict",
+            lambda status: {key: getattr(status, key) for key in ("obstacle", "authorities", "has_key")},
+        )
+        self.refused("Invite", self.temporary(60))
+        self.invite("ci")
 
     def test_member(self) -> None:
         """An invited member becomes one learner however often it asks, and loses its keys when it is removed."""
