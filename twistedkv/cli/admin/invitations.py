@@ -31,6 +31,7 @@ if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
 
 _SECRET_NAME: Final = re.compile(r"(?!.{254})[a-z0-9]+(?:(?:-+|\.)[a-z0-9]+)*")  # a DNS subdomain name
+_MAX_TTL_S: Final = 365 * 86_400  # The server allows no more.
 
 
 async def create_invitation(channel: Channel, request: pb.InviteRequest) -> pb.Invitation:
@@ -88,7 +89,8 @@ def _show_line(invitation: pb.Invitation, line: str, where: str) -> None:
     from twistedkv.config.invitations import InvitationToken
 
     token = InvitationToken(invitation).text
-    say(f"Run this {where}. It works once, within an hour; keep it secret until then.")
+    limit = " and before the access ends" if invitation.access_ends else ""
+    say(f"Run this {where}. It works once, within an hour{limit}; keep it secret until then.")
     show(None, [line.format(token)], {"token": token})
 
 
@@ -203,8 +205,8 @@ async def invite_user(
     """
     if read_only and (services or not (prefixes or roles)):
         raise CommandError("--read-only requires --prefix or --role, and excludes --service", ExitStatus.BAD_ARGUMENTS)
-    if ttl_s is not None and ttl_s <= 0:
-        raise CommandError("--ttl must be at least one second", ExitStatus.BAD_ARGUMENTS)
+    if ttl_s is not None and not 0 < ttl_s <= _MAX_TTL_S:
+        raise CommandError("--ttl must be between 1s and 365d", ExitStatus.BAD_ARGUMENTS)
     if secret is not None and not _SECRET_NAME.fullmatch(secret):
         text = f"a Secret cannot have the name {secret!r}; use lower-case letters, digits and dashes"
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS)

@@ -14,7 +14,7 @@ from twistedkv.client.kv.values import as_text
 from twistedkv.client.loopthread import LoopThread
 from twistedkv.client.settings.mirror import ValidatingMirror, passing_settings
 from twistedkv.client.settings.schema import settings_reader
-from twistedkv.errors import KVError
+from twistedkv.errors import NO_RESPONSE, Code, KVError, RPCError
 from twistedkv.pb.keys import as_bytes
 
 
@@ -75,9 +75,9 @@ class BlockingSettingsMirror[T](BlockingContext):
         return self._raw.is_current
 
     @property
-    def last_error(self) -> KVError | TimeoutError | None:
+    def last_error(self) -> KVError | None:
         """See :attr:`SettingsMirror.last_error`. Starts the mirror, and returns the error if that fails."""
         try:
             return self._raw._current(self._raw._timeout_s).last_error
         except (KVError, TimeoutError) as error:
-            return error
+            return error if isinstance(error, KVError) else RPCError(Code.DEADLINE_EXCEEDED, NO_RESPONSE)

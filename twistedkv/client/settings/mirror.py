@@ -155,7 +155,7 @@ class SettingsMirror[T]:
 
     @property
     def last_error(self) -> KVError | None:
-        """An :class:`InvalidSettingsError` while a key is invalid, or else the error of a failed attempt to read them.
+        """An :class:`InvalidSettingsError` while a key is invalid, or else the error of a failed attempt to read.
 
         It is None again once the problem is solved. To detect an outage, use :attr:`is_current`.
         """

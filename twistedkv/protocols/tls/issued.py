@@ -30,9 +30,6 @@ INVITED: Final = x509.NameAttribute(x509.NameOID.ORGANIZATIONAL_UNIT_NAME, "twis
 Such a certificate identifies its user even without ``--client-cert-auth``.
 """
 
-TEMPORARY: Final = x509.NameAttribute(x509.NameOID.ORGANIZATIONAL_UNIT_NAME, "twistedkv temporary")
-"""This attribute in the subject marks a certificate that keeps its expiry date when it is renewed."""
-
 PEM: Final = serialization.Encoding.PEM
 DER: Final = serialization.Encoding.DER
 PEM_KEY: Final = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----.+?-----END [A-Z ]*PRIVATE KEY-----\n?", re.DOTALL)

@@ -20,21 +20,12 @@ from twistedkv.app.pki.cluster.records import INVITATIONS, RegistryWriter, descr
 from twistedkv.app.pki.cluster.rotation import name_of
 from twistedkv.app.pki.cluster.trust import TrustedAuthorities, invalid, refusal
 from twistedkv.app.pki.files.clockrange import ClockRange
-from twistedkv.app.pki.files.signing import LEAF_DAYS, date_of, subject_names, subject_of
+from twistedkv.app.pki.files.signing import LEAF_DAYS, TEMPORARY, date_of, subject_names, subject_of
 from twistedkv.config.addresses import is_local
 from twistedkv.config.urls import MemberURL, parse_url
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.certificates import key_id
-from twistedkv.protocols.tls.issued import (
-    CLIENT_NAME,
-    DER,
-    INVITATION_NAME,
-    INVITED,
-    PEER_NAME,
-    PEM,
-    SERVER_NAME,
-    TEMPORARY,
-)
+from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, INVITED, PEER_NAME, PEM, SERVER_NAME
 from twistedkv.server.bootstrap.plan import lacks_key
 from twistedkv.server.membership.names import InvitedNames
 from twistedkv.server.membership.reconfiguration import Reconfiguration, parse_peer_urls
@@ -99,7 +90,7 @@ class InvitationIssuer:
         _check_name(request.name)
         if len(request.public_key) != _PUBLIC_KEY_BYTES:
             raise invalid("an invitation needs an Ed25519 key")
-        if request.ttl and (request.is_member or request.ttl > timedelta(days=LEAF_DAYS).total_seconds()):
+        if request.ttl > (0 if request.is_member else LEAF_DAYS * 86_400):
             raise invalid(f"only the invitation of a user can have a TTL, of at most {LEAF_DAYS} days")
         if request.is_member:
             await self._prepare_for_member(request)

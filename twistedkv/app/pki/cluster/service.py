@@ -22,21 +22,12 @@ from twistedkv.app.pki.cluster.revocation import KeyRevoker, RevocationConfirmer
 from twistedkv.app.pki.cluster.rotation import name_of, notes_on_old_programs, waiting_for, with_restarts
 from twistedkv.app.pki.cluster.trust import TrustedAuthorities, invalid, refusal
 from twistedkv.app.pki.files.clockrange import ClockRange
-from twistedkv.app.pki.files.signing import is_due, is_signed_by
+from twistedkv.app.pki.files.signing import TEMPORARY, is_due, is_signed_by
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb.methods import ADOPT, INVITE, LIST_CERTIFICATES, REDEEM, RENEW, REVOKE, ROTATE
 from twistedkv.protocols.rpc import Call, ServerMethod
-from twistedkv.protocols.tls.issued import (
-    CLIENT_NAME,
-    DER,
-    INVITATION_NAME,
-    PEER_NAME,
-    PEM,
-    SERVER_NAME,
-    TEMPORARY,
-    key_id_in,
-)
+from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, PEER_NAME, PEM, SERVER_NAME, key_id_in
 from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.state.auth.store import ROOT
 from twistedkv.state.cluster.certificates import CertificateRegistry

@@ -23,6 +23,9 @@ LEAF_DAYS: Final = 365
 BACKDATE: Final = timedelta(days=7)
 MAX_SERVER_LIFE: Final = timedelta(days=824)  # macOS refuses a server certificate that is valid for more than 825 days.
 
+# This attribute in the subject marks a certificate that keeps its expiry date when it is renewed.
+TEMPORARY: Final = x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, "twistedkv temporary")
+
 SERVER_AUTH: Final = ExtendedKeyUsageOID.SERVER_AUTH
 CLIENT_AUTH: Final = ExtendedKeyUsageOID.CLIENT_AUTH
 
@@ -53,13 +56,9 @@ class Issuer:
         now: datetime | ClockRange,
         days: int = LEAF_DAYS,
         hosts: Sequence[x509.GeneralName] = (),
-        end: datetime | None = None,
+        end: datetime | None = None,  # When it expires, instead of after `days`.
     ) -> x509.Certificate:
-        """A certificate for a server, a peer or a client, according to the common name in ``subject``.
-
-        Args:
-            end: when it expires, instead of after ``days``.
-        """
+        """A certificate for a server, a peer or a client, according to the common name in ``subject``."""
         life = timedelta(days=days) if end is None else end - ClockRange.of(now).latest
         builder = _builder(subject, public_key, now, life)
         builder = _constrained(builder, public_key, is_ca=False)
