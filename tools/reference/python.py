@@ -38,7 +38,7 @@ _TOPICS: Final = {
     "The client": "Client",
     "Reading keys": "KeyValue Pairs RangeReader",
     "Transactions": "Key Field Outcome Compare RequestOp",
-    "Watches and mirrors": "Changes Change Mirror DecodedMirror SettingsMirror",
+    "Watches and mirrors": "Changes Change Mirror DecodedMirror SettingsMirror load_settings",
     "Leases, locks and elections": "Lease GrantedLease Lock Leading Election",
     "Services": "Registration Instance Check Catalog Status State CheckResult Maintenance instances_in",
     "Without an event loop": "BlockingClient BlockingChanges BlockingMirror BlockingDecodedMirror "
