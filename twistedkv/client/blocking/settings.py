@@ -14,6 +14,7 @@ from twistedkv.client.kv.values import as_text
 from twistedkv.client.loopthread import LoopThread
 from twistedkv.client.settings.mirror import ValidatingMirror, passing_settings
 from twistedkv.client.settings.schema import settings_reader
+from twistedkv.errors import NO_RESPONSE, Code, KVError, RPCError
 from twistedkv.pb.keys import as_bytes
 
 
@@ -27,8 +28,9 @@ class BlockingValidatingMirror[T](BlockingMirror):
         kind: type[T],
         on_change: Callable[[T], object] | None,
         timeout_s: float,
+        allow_stale: bool,
     ) -> None:
-        super().__init__(connect, prefix, passing_settings(on_change), timeout_s)
+        super().__init__(connect, prefix, passing_settings(on_change), timeout_s, allow_stale)
         self._read = settings_reader(kind)
         self._kind = kind
 
@@ -40,7 +42,7 @@ class BlockingValidatingMirror[T](BlockingMirror):
         return cast(ValidatingMirror[T], self._current(self._timeout_s)).settings
 
     def _new_mirror(self, client: Client, on_change: Callable[[Change], object] | None) -> Mirror:
-        return ValidatingMirror(client.channel, as_bytes(self._prefix), self._read, on_change)
+        return ValidatingMirror(client.channel, as_bytes(self._prefix), self._read, on_change, self._allow_stale)
 
 
 class BlockingSettingsMirror[T](BlockingContext):
@@ -71,3 +73,11 @@ class BlockingSettingsMirror[T](BlockingContext):
     def is_current(self) -> bool:
         """Whether the mirror is in sync with the cluster, even if a key is invalid. Starts it, as a read does."""
         return self._raw.is_current
+
+    @property
+    def last_error(self) -> KVError | None:
+        """See :attr:`SettingsMirror.last_error`. Starts the mirror, and returns the error if that fails."""
+        try:
+            return self._raw._current(self._raw._timeout_s).last_error
+        except (KVError, TimeoutError) as error:
+            return error if isinstance(error, KVError) else RPCError(Code.DEADLINE_EXCEEDED, NO_RESPONSE)

@@ -14,6 +14,7 @@ from twistedkv.client.kv.values import as_text
 from twistedkv.client.settings.schema import settings_reader
 from twistedkv.client.settings.tree import InvalidSettingsError, SettingNode
 from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import KVError
 from twistedkv.pb.kv_pb2 import Event
 
 _log = Logger()
@@ -42,8 +43,9 @@ class ValidatingMirror[T](Mirror):
         prefix: bytes,
         read: Callable[[SettingNode], T],
         on_change: Callable[[Change], object] | None,
+        allow_stale: bool,
     ) -> None:
-        super().__init__(channel, prefix, on_change)
+        super().__init__(channel, prefix, on_change, allow_stale=allow_stale)
         self._read = read
         self._problems: dict[str, str] = {}
         self._revisions: dict[bytes, int] = {}  # The revision of each key's last change.
@@ -52,6 +54,11 @@ class ValidatingMirror[T](Mirror):
     def settings(self) -> T:
         self._current()  # This raises an exception if the mirror cannot be read.
         return self._settings
+
+    @property
+    def last_error(self) -> KVError | None:
+        problems = self._problems  # Another thread may replace the attribute.
+        return InvalidSettingsError(problems) if problems else super().last_error
 
     def inherit(self, parent: Mirror) -> None:
         if isinstance(parent, ValidatingMirror) and parent._begun:
@@ -112,8 +119,16 @@ class SettingsMirror[T]:
         InvalidSettingsError: a key is invalid, or a required key is missing, when the block begins.
     """
 
-    def __init__(self, channel: Channel, prefix: bytes, kind: type[T], on_change: Callable[[T], object] | None) -> None:
-        self._raw = ValidatingMirror(channel, prefix, settings_reader(kind), passing_settings(on_change))
+    def __init__(
+        self,
+        channel: Channel,
+        prefix: bytes,
+        kind: type[T],
+        on_change: Callable[[T], object] | None,
+        *,
+        allow_stale: bool = False,
+    ) -> None:
+        self._raw = ValidatingMirror(channel, prefix, settings_reader(kind), passing_settings(on_change), allow_stale)
         self._description = f"<mirror of {as_text(prefix)!r} as {kind.__name__}>"
 
     def __repr__(self) -> str:
@@ -137,3 +152,11 @@ class SettingsMirror[T]:
     def is_current(self) -> bool:
         """Whether the mirror is in sync with the cluster, even if a key is invalid; see :attr:`Mirror.is_current`."""
         return self._raw.is_current
+
+    @property
+    def last_error(self) -> KVError | None:
+        """An :class:`InvalidSettingsError` while a key is invalid, or else the error of a failed attempt to read.
+
+        It is None again once the problem is solved. To detect an outage, use :attr:`is_current`.
+        """
+        return self._raw.last_error

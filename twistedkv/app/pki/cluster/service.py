@@ -22,7 +22,7 @@ from twistedkv.app.pki.cluster.revocation import KeyRevoker, RevocationConfirmer
 from twistedkv.app.pki.cluster.rotation import name_of, notes_on_old_programs, waiting_for, with_restarts
 from twistedkv.app.pki.cluster.trust import TrustedAuthorities, invalid, refusal
 from twistedkv.app.pki.files.clockrange import ClockRange
-from twistedkv.app.pki.files.signing import is_due, is_signed_by
+from twistedkv.app.pki.files.signing import TEMPORARY, is_due, is_signed_by
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb.methods import ADOPT, INVITE, LIST_CERTIFICATES, REDEEM, RENEW, REVOKE, ROTATE
@@ -94,8 +94,10 @@ class CertificateService:
         if not any(is_signed_by(old, ca) for ca in self.trust.authorities()):
             raise refusal("this certificate is not from the cluster's own CA; renew it where it was issued")
         response = pb.RenewResponse(authorities=self.trust.authorities_pem())
-        if request.is_forced or is_due(old, now) or not is_signed_by(old, issuer.certificate):
-            response.certificate = issuer.issue(old.subject, old.public_key(), self.clock_range()).public_bytes(PEM)
+        end = old.not_valid_after_utc if TEMPORARY in old.subject else None
+        if request.is_forced or (end is None and is_due(old, now)) or not is_signed_by(old, issuer.certificate):
+            new = issuer.issue(old.subject, old.public_key(), self.clock_range(), end=end)
+            response.certificate = new.public_bytes(PEM)
         return self._encoded(response)
 
     # --- for administrators --------------------------------------------------------------------------
