@@ -22,7 +22,18 @@ from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.sqlite import SQLite
 
 _WRITES = ("write", "replace", "compact")
-_READS = ("records", "scan", "rows", "range_at", "keys_at", "columns_at", "count_at", "surviving", "scan_times")
+_READS = (
+    "records",
+    "scan",
+    "rows",
+    "range_at",
+    "keys_at",
+    "columns_at",
+    "count_at",
+    "surviving",
+    "scan_times",
+    "scan_origins",
+)
 _WRONG_VALUE = b"changed by the disk"
 
 
@@ -150,7 +161,7 @@ class _Memory(MemoryBackend):
         self._rows = dict(durable._rows)
         self._by_key.update({key: list(revisions) for key, revisions in durable._by_key.items()})
         self._records = {bucket: dict(records) for bucket, records in durable._records.items()}
-        self._times = durable._times.copy()
+        self._times, self._origins = durable._times.copy(), durable._origins.copy()
         self._data_bytes = self._held_bytes = durable._data_bytes
 
     def write(self, batch: Batch) -> None:

@@ -4,6 +4,8 @@ from base64 import b64encode
 from pathlib import Path
 
 from twistedkv.files.private import replace_file
+from twistedkv.storage.backend import Backend
+from twistedkv.storage.encryption.database import EncryptedBackend
 from twistedkv.storage.keyring import Keyring
 
 OLD, NEW = b"o" * 32, b"n" * 32
@@ -12,6 +14,20 @@ MARKER = b"a-marker-that-must-be-hidden"
 
 def keyring(*keys: bytes) -> Keyring:
     return Keyring(keys, "the test")
+
+
+def opened(inner: Backend, *keys: bytes) -> EncryptedBackend:
+    backend = EncryptedBackend(inner, keyring(*keys))
+    backend.open()
+    return backend
+
+
+def change_key(backend: EncryptedBackend) -> None:
+    while not backend.rewrite_some():
+        pass
+    while not backend.erase_some():
+        pass
+    backend.forget_former_keys()
 
 
 def write_keys(path: Path, *keys: bytes) -> str:

@@ -17,7 +17,7 @@ ORDER = {
     "twistedkv": "errors text files scheduling gocompat pb config raft storage "
     "plugins state protocols client keyspace agent server quotas admin api console app setup cli embed testing",
     "twistedkv.storage": "optional volumes backend checksums keyring columns interfaces urls paging previous lookups "
-    "mvcc wal sql mysql postgresql",
+    "origins changes mvcc wal sql mysql postgresql",
     "twistedkv.agent": "errors messages retries reads listening nodes http dns supervisor templates environment "
     "servicefile registration",
     "twistedkv.agent.dns": "wire hosts answers responder udp service",

@@ -8,8 +8,7 @@ from tempfile import TemporaryDirectory
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.security.encryption import MARKER, NEW, OLD
-from tests.unit.storage.encryption.test_keychange import change_key, opened
+from tests.support.security.encryption import MARKER, NEW, OLD, change_key, opened
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import MAX_MAIN, Batch, Bucket, OriginRecord
 from twistedkv.storage.contract import put

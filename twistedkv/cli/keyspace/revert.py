@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from twistedkv.cli.admin.restorepoints import series_option
-from twistedkv.cli.arguments import key_options, partial_name_option, prefix_option
+from twistedkv.cli.arguments import key_options, message_option, partial_name_option, prefix_option
 from twistedkv.cli.command import Command
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.encoding import key_bytes
@@ -75,6 +75,7 @@ _BACKUPS: Final = "to read older values from the backups, add --from-backup with
     default=None,
     help="Restore deleted keys whose lease no longer exists as permanent keys, or skip them.",
 )
+@message_option
 @live_leases_option
 @show_all_option
 @show_secrets_option
@@ -98,6 +99,7 @@ async def revert(
     show_all: bool,
     show_secrets: bool,
     series: str,
+    message: bytes,
     **keys: str,
 ) -> ExitStatus:
     """Revert keys to an earlier time or revision.
@@ -140,6 +142,7 @@ async def revert(
         partial_name=partial_name,
         show_all=show_all or not sys.stdout.isatty(),  # A pager or a script gets the whole list.
         show_secrets=show_secrets,
+        message=message,
     )
     name, point = key_bytes(key), parse_point(to)
     if from_backup:

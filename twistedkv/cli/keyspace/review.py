@@ -67,6 +67,7 @@ class ReviewFlags:
     show_all: bool = False
     show_secrets: bool = False
     can_ask: bool = True
+    message: bytes = b""
 
     @property
     def has_preview(self) -> bool:
@@ -195,7 +196,7 @@ class PlanReview:
 
     async def _apply(self, channel: Channel, plan: Plan) -> None:
         can_revert = bool(plan.count) and not self._replaces_leases and await _can_revert(channel, plan)
-        executor = PlanExecutor(channel, plan, keeps_receipt=False)
+        executor = PlanExecutor(channel, plan, message=self.flags.message, keeps_receipt=False)
         is_uncertain, until = False, 0
         try:
             with self.applying(plan, lambda: executor.done) as report:

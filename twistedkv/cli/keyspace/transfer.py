@@ -10,7 +10,7 @@ from typing import Any, BinaryIO, Final
 
 import click
 
-from twistedkv.cli.arguments import partial_name_option, revision_option
+from twistedkv.cli.arguments import message_option, partial_name_option, revision_option
 from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.encoding import key_bytes, key_text, readable
 from twistedkv.cli.failures import CommandError, ExitStatus, file_error
@@ -223,6 +223,7 @@ class _ImportMessages(ReviewMessages):
 )
 @click.option("--format", "file_format", type=click.Choice(FORMATS), help="Format of the file. [default: by its name]")
 @click.option("--encoding", metavar="NAME", default="UTF-8", show_default=True, help="Encoding, such as gbk or cp1252.")
+@message_option
 @live_leases_option
 @show_all_option
 @show_secrets_option

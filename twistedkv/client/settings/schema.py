@@ -52,7 +52,7 @@ def load_settings[T](values: Mapping[str, str | bytes], kind: type[T], *, strict
         InvalidSettingsError: a key is invalid, or a required key is missing.
         TypeError: the class or the type of one of its fields is not supported.
     """
-    stored = {as_bytes(name): as_bytes(value) for name, value in values.items()}
+    stored = {_stored(name): _stored(value) for name, value in values.items()}
     # Each value counts as newer than the keys below it, because that is the order which a mirror rejects.
     root, problems = SettingNode.of(b"", stored, {key: -key.count(b"/") for key in stored}), {}
     try:
@@ -68,6 +68,10 @@ def load_settings[T](values: Mapping[str, str | bytes], kind: type[T], *, strict
     if problems:
         raise InvalidSettingsError(problems)
     return settings
+
+
+def _stored(text: str | bytes) -> bytes:
+    return text.encode(errors="surrogateescape") if isinstance(text, str) else as_bytes(text)
 
 
 def settings_reader[T](kind: type[T]) -> Callable[[SettingNode], T]:

@@ -32,7 +32,12 @@ _FORMAT: Final = 1
 _RECORD: Final = struct.Struct(">qQBI")
 # The field's tag, without the length.
 _LOGIN_TAG: Final = InternalRaftRequest(authenticate={}).SerializeToString()[:-1]
-_OPTIONS: Final = ("election_timeout_ms", "heartbeat_interval_ms", "max_learners", "history_authors")
+_OPTIONS: Final = (
+    "election_timeout_ms",
+    "heartbeat_interval_ms",
+    "max_learners",
+    "history_authors",
+)  # 1.5.0 lacks the last.
 
 
 @dataclass(slots=True)  # The class is not frozen, because that would make it slower to create after each batch.
@@ -122,8 +127,7 @@ def read_segment(archive: BackupArchive, series: str, segment: LogSegment) -> Se
         data_bytes = sum(size for _time, _term, _kind, size in _RECORD.iter_unpack(records))
         if head["name"] != name or records_bytes + data_bytes != len(body):
             raise ValueError("its content does not fit its name")
-        stored = {"history_authors": True} | head["options"]  # Release 1.5.0 lacks this option.
-        options = {option: int(stored[option]) for option in _OPTIONS}
+        options = {option: int(head["options"][option]) for option in _OPTIONS if option in head["options"]}
     except (ValueError, KeyError, TypeError, struct.error) as error:
         raise DamagedBackupError(f"{archive.store}/{name} is damaged: {error}") from error
     return SegmentContent(options, _decoded(segment.first, records, body))

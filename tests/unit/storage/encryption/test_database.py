@@ -18,7 +18,7 @@ from twistedkv.server.integrity.faults import FaultCollector
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import FEATURE_LEVEL
 from twistedkv.state.cluster.levels import OWN_LEVEL
-from twistedkv.storage.backend import Batch, Bucket, DamagedError, RevisionTime, pack
+from twistedkv.storage.backend import Batch, Bucket, DamagedError, OriginRecord, RevisionTime, pack
 from twistedkv.storage.capabilities import OPTIONAL, Capabilities
 from twistedkv.storage.columns import NODE
 from twistedkv.storage.contract import EVERYTHING, BackendContract, put
@@ -150,8 +150,8 @@ class EncryptedTests(SynchronousTestCase):
         plain.open()
         self.addCleanup(plain.close)
         for each in (plain, backend):
-            each.write(Batch(rows, times=[RevisionTime(2, 100)]))
-        arguments = {"first": 0, "last": EVERYTHING, "limit": 100, "limit_bytes": 1 << 20, "compacted": 3}
+            each.write(Batch(rows, times=[RevisionTime(2, 100)], origins=[OriginRecord(9, 2, b"origins")]))
+        arguments = {"first": 0, "last": EVERYTHING, "end": b"z", "limit": 100, "limit_bytes": 1 << 20, "compacted": 3}
         arguments |= {"key": b"a", "range_end": b"z", "revisions": [pack(2), pack(9)], "seconds": [99]}
         arguments |= {"wanted": [(b"key2", pack(8)), (b"key2", pack(9)), (b"none", pack(9))], "max_value_bytes": 1000}
         for name in OPTIONAL.keys() - Capabilities._fields:

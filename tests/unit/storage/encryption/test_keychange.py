@@ -6,13 +6,12 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.security.encryption import MARKER, NEW, OLD, keyring
+from tests.support.security.encryption import MARKER, NEW, OLD, change_key, keyring, opened
 from tests.support.selection import slow
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, OriginRecord, RevisionTime
 from twistedkv.storage.contract import EVERYTHING, put, tombstone
 from twistedkv.storage.copying import batches_of, hash_database
-from twistedkv.storage.encryption.database import EncryptedBackend
 from twistedkv.storage.memory import MemoryBackend
 
 KEYS = (OLD, NEW, b"t" * 32)
@@ -48,20 +47,6 @@ class FaultyBackend(MemoryBackend):
 
 def content(backend: Backend) -> bytes:
     return hash_database(backend, lambda done, total: None)
-
-
-def opened(inner: Backend, *keys: bytes) -> EncryptedBackend:
-    backend = EncryptedBackend(inner, keyring(*keys))
-    backend.open()
-    return backend
-
-
-def change_key(backend: EncryptedBackend) -> None:
-    while not backend.rewrite_some():
-        pass
-    while not backend.erase_some():
-        pass
-    backend.forget_former_keys()
 
 
 def random_batch(dice: Random, main: int) -> Batch:
