@@ -34,6 +34,7 @@ nav:
       - Python recipes: docs/recipes.md
       - etcd's clients: docs/etcd-clients.md
       - Service discovery: docs/services.md
+      - Deploy configuration from git: docs/deploy.md
       - Templates and environment variables: docs/settings.md
       - SQL: docs/sql.md
       - Testing: docs/testing.md

@@ -25,6 +25,7 @@ RUN_BY: Final = {
     "backup.md": "tests/system/docs/test_backup_page.py",
     "cluster.md": "tests/system/docs/test_cluster_page.py",
     "databases.md": "tests/postgresql/test_setup_page.py",
+    "deploy.md": "tests/system/docs/test_deploy_page.py",
     "etcd-clients.md": "tests/system/docs/test_etcd_clients_page.py",
     "from-consul.md": "tests/system/docs/test_from_consul_page.py",
     "from-etcd.md": "tests/compat/tools/test_from_etcd_page.py",
