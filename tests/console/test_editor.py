@@ -72,7 +72,7 @@ class EditorTests(KeyPageCase):
         for key in ("Delete", "Escape", "Tab"):
             keyboard.press(key)
         expect(field).to_have_text("hen/?")
-        expect(self.page.get_by_role("button", name="Cancel")).to_be_focused()
+        expect(self.page.get_by_role("textbox", name="Message")).to_be_focused()
         field.fill("x")
         keyboard.press("Control+f")
         expect(self.page.get_by_role("textbox", name="Find")).to_be_focused()

@@ -146,7 +146,7 @@ class UndoTests(FolderCase):
             self.page.keyboard.press(key)
         expect(button).to_be_enabled()
         self.assertEqual(self.value_of("prod/a"), "new")
-        for key in ("Tab", "Tab", "Tab", "Enter"):  # the list, Cancel, the button
+        for key in ("Tab", "Tab", "Tab", "Tab", "Enter"):  # the list, the message, Cancel, the button
             self.page.keyboard.press(key)
         expect(self.notice).to_contain_text(re.compile("Undid.*prod/a"))
         self.assertEqual(self.value_of("prod/a"), "old")
