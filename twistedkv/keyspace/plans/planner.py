@@ -25,7 +25,7 @@ from twistedkv.pb.kv_pb2 import KeyValue
 
 USUAL_TXN_OPS: Final = 128  # The default of --max-txn-ops.
 _USUAL_REQUEST_BYTES: Final = 1_570_000  # The default of --max-request-bytes, less a header.
-_MESSAGE_BYTES: Final = 1020  # The room that a transaction leaves for the longest message, and for ``continues``.
+_MESSAGE_BYTES: Final = 1020  # The room for a message in each of several transactions, so that it stops none half way.
 _REPORT_KEYS: Final = 2000  # Progress is reported after this many keys.
 _WAITING_UNITS: Final = 2000  # The permissions of this many units are checked together.
 _WAITING_BYTES: Final = 4 << 20
@@ -201,10 +201,11 @@ class Planner:
                 return plan
             longest, largest = max(joined, key=len), max(joined, key=units.request_bytes)
             keys = [compare.key for compare in units.request(longest).compare]
+            room_bytes = _MESSAGE_BYTES if len(plan.parts) > 1 else 0
             if not await self._allows_operations(keys):
                 usual = USUAL_TXN_OPS * len(longest) // len(keys)
                 max_units = usual if len(longest) > usual else len(longest) // 2
-            elif not await self.probe.fits(units.request_bytes(largest) + _MESSAGE_BYTES, keys[0]):
+            elif not await self.probe.fits(units.request_bytes(largest) + room_bytes, keys[0]):
                 max_bytes = units.request_bytes(largest) // 2
             else:
                 return plan
