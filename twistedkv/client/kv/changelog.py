@@ -3,11 +3,14 @@
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from math import inf
 
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb.history_pb2 import ChangedRevision, ChangesRequest
 from twistedkv.pb.methods import CHANGES
+
+MAX_GROUP = 1_000  # A command during which others have made more changes than this is listed in several entries.
 
 
 @dataclass(slots=True)
@@ -20,6 +23,7 @@ class ChangeEntry:
     author: str
     message: str
     keys: dict[bytes, str] = field(default_factory=dict)  # Each key is "created", "changed" or "deleted".
+    omitted: int = 0  # The number of other changes of keys.
 
 
 class Changelog:
@@ -27,13 +31,15 @@ class Changelog:
 
     Args:
         before: read only earlier revisions; 0 for all.
+        max_keys: keep only this many keys of an entry.
 
     Attributes:
         compacted: earlier revisions are lost; 0 if none are. Known from the first group on.
     """
 
-    def __init__(self, channel: Channel, key: bytes, range_end: bytes, before: int = 0) -> None:
+    def __init__(self, channel: Channel, key: bytes, range_end: bytes, before: int = 0, max_keys: float = inf) -> None:
         self._channel = channel
+        self._max_keys = max_keys
         self._request = ChangesRequest(key=key, range_end=range_end, before=before)
         self.compacted = 0
 
@@ -43,9 +49,9 @@ class Changelog:
         A page must end with a whole group, so that the next one can begin before its lowest ``first_revision``.
         """
         group: dict[tuple[int, str, str], ChangeEntry] = {}
-        lowest = 0  # The group may have more revisions, down to this one.
+        lowest = previous = 0  # The group may have more revisions, down to the lowest one.
         async for part in self._parts():
-            if part.revision < lowest:
+            if part.revision < lowest or (len(group) >= MAX_GROUP and part.revision < previous):
                 yield list(group.values())
                 group = {}
             first = part.continues or part.revision
@@ -53,9 +59,12 @@ class Changelog:
             time = datetime.fromtimestamp(part.second, UTC) if part.second else None
             new = ChangeEntry(part.revision, part.revision, time, part.author, part.message)
             entry = group.setdefault((first, part.author, part.message), new)
-            entry.first_revision = part.revision
+            entry.first_revision = previous = part.revision
             for each in part.keys:
-                entry.keys.setdefault(each.key, ("deleted", "created", "changed")[min(each.version, 2)])
+                if len(entry.keys) < self._max_keys:
+                    entry.keys.setdefault(each.key, ("deleted", "created", "changed")[min(each.version, 2)])
+                else:
+                    entry.omitted += 1
         if group:
             yield list(group.values())
 

@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
-from heapq import nsmallest
 from typing import Any, Final
 
 from twistedkv.client.kv.changelog import ChangeEntry, Changelog
@@ -39,7 +38,7 @@ async def read_times(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
 async def read_folder_history(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """A page of the changes below ``prefix``, newest first. ``before`` is "0", or ``next`` of the previous page."""
     prefix, before = bytes_of(parameters, "prefix"), number_of(parameters, "before", 0)
-    changelog = Changelog(session.channel, *prefix_range(prefix), before)
+    changelog = Changelog(session.channel, *prefix_range(prefix), before, NAMED_KEYS)
     changes: list[object] = []
     async with aclosing(changelog.groups()) as groups:
         async for group in groups:
@@ -55,8 +54,8 @@ def _change_of(entry: ChangeEntry) -> object:
         "time": entry.time.timestamp() if entry.time else 0,
         "author": entry.author,
         "message": entry.message,
-        "keys": [{"name": base64_of(key), "change": entry.keys[key]} for key in nsmallest(NAMED_KEYS, entry.keys)],
-        "count": len(entry.keys),
+        "keys": [{"name": base64_of(key), "change": entry.keys[key]} for key in sorted(entry.keys)],
+        "count": len(entry.keys) + entry.omitted,
     }
 
 
