@@ -48,7 +48,7 @@ class ChangesService:
         request = ChangesRequest.FromString(call.message)
         last = request.position or (pack(request.before) - 1 if request.before else last_of(MAX_MAIN))
         keys = RangeRequest(key=request.key, range_end=request.range_end, count_only=True)
-        return self._reply(await self._page(call, keys, None, last))
+        return self._reply(await self._page(call, keys, 0, last))
 
     async def _authors(self, call: Call) -> bytes:
         request, response = AuthorsRequest.FromString(call.message), AuthorsResponse()
@@ -67,8 +67,8 @@ class ChangesService:
     def _reply(self, response: AuthorsResponse | ChangesResponse) -> bytes:
         return self.headers.now() + response.SerializeToString()
 
-    async def _page(self, call: Call, keys: RangeRequest, oldest: int | None, last: int) -> ChangesResponse:
-        """The changes from a packed revision back to a main one, or else to the compact revision."""
+    async def _page(self, call: Call, keys: RangeRequest, oldest: int, last: int) -> ChangesResponse:
+        """The changes from a packed revision back to a main one, as far as compactions have left their rows."""
         store = self.applier.store
         check_range(keys)
         call.key_ranges = [keys]
@@ -77,7 +77,7 @@ class ChangesService:
 
         def read() -> Steps[ChangesResponse]:
             compacted, newest = max(store.compacted, 0), max(min(last, last_of(store.revision)), 0)
-            first = pack(compacted if oldest is None else min(max(oldest, 0), MAX_MAIN))
+            first = pack(min(max(oldest, 0), MAX_MAIN))
             find = partial(_find, keys=keys, first=first, last=newest, with_authors=self.applier.records_authors)
             page: ChangesResponse = yield StorageQuery(find, main_of(newest))
             page.compacted = compacted

@@ -76,10 +76,12 @@ def title_line(revision: str, entry: ChangeEntry | KeyRevision) -> str:
 
 def _entry_lines(entry: ChangeEntry) -> Iterator[str]:
     first, last = entry.first_revision, entry.revision
-    yield title_line(f"{first}-{last}" if first < last else str(last), entry)
+    revisions = f"{first}-{last}" if first < last else str(last)
+    yield title_line(f"{revisions} (partly compacted)" if entry.is_partial else revisions, entry)
     yield from (f"    {change}  {readable(key)}" for key, change in sorted(entry.keys.items()))
 
 
 def _entry_value(entry: ChangeEntry) -> dict[str, object]:
     keys = [{"key": printable(key), "change": change} for key, change in sorted(entry.keys.items())]
-    return {"revision": entry.revision, "first_revision": entry.first_revision, **origin_fields(entry), "keys": keys}
+    revisions = {"revision": entry.revision, "first_revision": entry.first_revision}
+    return {**revisions, **origin_fields(entry), "keys": keys, "partial": entry.is_partial}

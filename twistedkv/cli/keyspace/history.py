@@ -59,7 +59,7 @@ def history(
     like secrets are not shown; in JSON, they are null.
 
     With --prefix, lists each change with its revision, time, author, message and keys. The transactions of one import
-    or revert are one change. Compacted revisions are not available.
+    or revert are one change. A compaction leaves only the last change of each existing key.
 
     \b
     Examples:

@@ -24,6 +24,7 @@ from twistedkv.keyspace.plans.plan import KeyAction, OmissionReason, OmittedKeys
 from twistedkv.keyspace.plans.planner import LeasePolicy, Planner
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
+from twistedkv.state.operations import check_message
 from twistedkv.text.plurals import counted
 
 AGAIN: Final = "run the command again to see what would change now"
@@ -130,6 +131,7 @@ class PlanReview:
 
     async def run(self, channel: Channel, make_plan: Callable[[Planner], Awaitable[Plan]]) -> ExitStatus:
         """Make a plan, and carry it out if the user agrees. Returns the exit status."""
+        check_message(self.flags.message)
         with progress("Comparing", "keys") as report:
             planner = Planner(
                 channel=channel,

@@ -5,7 +5,7 @@ import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import fields, replace
-from itertools import chain, islice
+from itertools import islice
 from typing import Any, BinaryIO, Final
 
 import click
@@ -115,15 +115,13 @@ async def _write_all(
     return count, leased, scan.revision
 
 
-def _entries(source: ImportSource, needs_keys: bool) -> Iterator[FileEntry]:
+def _entries(source: ImportSource, needs_content: bool) -> Iterator[FileEntry]:
     """The keys of one file. An error names the file."""
     try:
         with seekable_input(source.name) as path, open(path, "rb") as file:
-            entries = source.entries(file, lambda text: click.echo(f"Warning: {text}.", err=True))
-            first = list(islice(entries, 1))
-            if needs_keys and not first:  # The command that should have written the file has probably failed.
-                raise RecordError("it has no keys; --prune refuses an empty layer, so leave the file out")
-            yield from chain(first, entries)
+            if needs_content and not file.peek(1):  # The command that should have written it has probably failed.
+                raise RecordError("it is empty; with --prune, a layer without keys must contain {} or a comment")
+            yield from source.entries(file, lambda text: click.echo(f"Warning: {text}.", err=True))
     except RecordError as error:
         raise _invalid([source.name], error) from None
     except FileNotFoundError:

@@ -22,19 +22,20 @@ class ChangeEntry:
     time: datetime | None  # The time of the last revision; None if it is unknown.
     author: str
     message: str
+    is_partial: bool  # Whether it began before the last compaction, which has dropped the keys that were changed again.
     keys: dict[bytes, str] = field(default_factory=dict)  # Each key is "created", "changed" or "deleted".
     omitted: int = 0  # The number of other changes of keys.
 
 
 class Changelog:
-    """Reads the changes of a range that have not been compacted.
+    """Reads the changes of a range, as far as compactions have left them.
 
     Args:
         before: read only earlier revisions; 0 for all.
         max_keys: keep only this many keys of an entry.
 
     Attributes:
-        compacted: earlier revisions are lost; 0 if none are. Known from the first group on.
+        compacted: earlier entries are partial or lost; 0 if none are. Known from the first group on.
     """
 
     def __init__(self, channel: Channel, key: bytes, range_end: bytes, before: int = 0, max_keys: float = inf) -> None:
@@ -57,7 +58,7 @@ class Changelog:
             first = part.continues or part.revision
             lowest = min(lowest, first) if group else first
             time = datetime.fromtimestamp(part.second, UTC) if part.second else None
-            new = ChangeEntry(part.revision, part.revision, time, part.author, part.message)
+            new = ChangeEntry(part.revision, part.revision, time, part.author, part.message, first < self.compacted)
             entry = group.setdefault((first, part.author, part.message), new)
             entry.first_revision = previous = part.revision
             for each in part.keys:

@@ -55,6 +55,7 @@ def _change_of(entry: ChangeEntry) -> object:
         "author": entry.author,
         "message": entry.message,
         "keys": [{"name": base64_of(key), "change": entry.keys[key]} for key in sorted(entry.keys)],
+        "isPartial": entry.is_partial,
         "count": len(entry.keys) + entry.omitted,
     }
 

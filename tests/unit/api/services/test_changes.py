@@ -125,5 +125,5 @@ class ChangesTests(SynchronousTestCase):
         member.call("Compact", pb.CompactionRequest(revision=4))
         member.clock.pump([1] * 5)
         self.assertEqual([each.last for each in member.backend.scan_origins(0, MAX_MAIN, 9)], [2, 4])
-        self.assertEqual(self.listed(), [(4, "", "last", b"b")])
+        self.assertEqual(self.listed(), [(4, "", "last", b"b"), (2, "", "stays", b"a")])
         self.assertEqual(dict(member.answer("Authors", AuthorsRequest(key=b"a", revisions=[2])).messages), {2: "stays"})

@@ -7,6 +7,7 @@ import click
 from tests.support.commands.changes import ImportCase
 from twistedkv.cli.keyspace import changelog, transfer
 from twistedkv.client.kv import changelog as reading
+from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import TXN
 
@@ -58,6 +59,18 @@ class ChangelogTests(ImportCase):
         self.continue_change(2, b"another message")
         self.assertEqual(self.spans("--limit=0"), [(5, 5), (4, 4), (3, 3), (2, 2)])
         self.assertEqual(self.spans("--limit=1"), [(5, 5), (4, 4)])
+
+    def test_after_a_compaction(self):
+        """The changes that have made the current values stay, and do not claim to be complete."""
+        self.tkv("import", self.file({"a": "1", "b": "1"}), "--to=p/", "-m", "why", "--yes")
+        self.compact(self.put("p/b", "2"))
+        for _ in range(5):
+            self.cluster.advance(1)
+        found = [(each.get("message"), each["partial"], [key["key"] for key in each["keys"]]) for each in self.listed()]
+        self.assertEqual(found, [(None, False, ["p/b"]), ("why", True, ["p/a"])])
+
+    def test_dry_run_refuses_a_long_message(self):
+        self.assertRaises(KVError, self.tkv, "import", self.file({"a": "1"}), "-m", "x" * 1_001, "--dry-run")
 
     def test_text_stays_on_its_line(self):
         self.continue_change(0, b"one\n\x1b[2Jtwo")

@@ -1,6 +1,5 @@
 """``import`` in a deployment: review with the permission to read, and then apply exactly that."""
 
-import json
 import re
 from collections.abc import AsyncIterator
 
@@ -182,9 +181,14 @@ class SelectionTests(DeployCase):
         self.tkv(*self.command, self.file("changed: top", "prod.yaml"), "--yes")
         self.assertEqual(self.data(), {"app/same": ("old", 0), "app/changed": ("top", 0), "app/created": ("new", 0)})
 
+    def test_layer_without_overrides(self) -> None:
+        alone = self.tkv(*self.command, "--dry-run")
+        for text, name in [("{}", "prod.yaml"), ("# none\n", "prod.yaml"), ("{}", "prod.json"), ("# none", "prod.env")]:
+            self.assertEqual(self.tkv(*self.command, self.file(text, name), "--dry-run"), alone)
+
     def test_bad_layer_is_named(self) -> None:
         before = self.data()
-        for text in ("a: [", "", json.dumps([])):
+        for text in ("a: [", ""):
             layer = self.file(text, "prod.yaml")
             said = str(self.refusal(*self.command, layer, "--yes"))
             self.assertEqual((layer in said, self.command[1] in said, self.data()), (True, False, before))

@@ -8,7 +8,7 @@ import { addressOf, keyLabel } from "../shared/bytes.js";
 import { html } from "../shared/html.js";
 import { clockLabel, countLabel } from "../shared/labels.js";
 
-/** @param {{name: string, change: string}} key */
+/** @param {server.ChangedKey} key */
 const changedKey = ({ name, change }) =>
   html`<p class="key"><span class="muted">${change}</span><a href=${addressOf(name)}>${keyLabel(name)}</a></p>`;
 
@@ -24,13 +24,15 @@ export function FolderHistory({ prefix, before = "0", onShow }) {
   if (error) return html`<p class="error" role="alert">${sentence(error)}</p>`;
   if (!page) return html`<p class="empty" role="status">Loading history…</p>`;
   /** @param {server.FolderChange} change */
-  const entry = ({ revisions, time, author, message, keys, count }) => html`<li key=${revisions[0]}>
-    <p><button class="quiet" title="View the folder as it was" onClick=${() => onShow(Number(revisions.at(-1)))}>
+  const entry = ({ revisions, time, author, message, keys, count, isPartial }) => html`<li key=${revisions[0]}>
+    <p><button class="quiet" title="View the folder as it was" disabled=${isPartial}
+      onClick=${() => onShow(Number(revisions.at(-1)))}>
       ${revisions.length > 1 ? "Revisions" : "Revision"} ${revisions.join("–")}</button>
       <span class="muted">${time ? clockLabel(time) : ""}</span><strong class="author">${author}</strong></p>
     ${message && html`<p class="message">${message}</p>`}
     ${keys.map(changedKey)}
     ${count > keys.length && html`<p class="muted">and ${countLabel(count - keys.length, "more key")}</p>`}
+    ${isPartial && html`<p class="muted">This list may be incomplete.</p>`}
   </li>`;
   const earlier = goesOn
     ? html`<${FolderHistory} prefix=${prefix} before=${page.next} onShow=${onShow} />`

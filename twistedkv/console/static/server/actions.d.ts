@@ -101,7 +101,8 @@ declare namespace server {
   type Batch = { revision: string; changes: Change[]; skipped: number; skippedLeases?: string[] };
 
   // Folders
-  type FolderChange = Origin & { revisions: string[]; keys: { name: string; change: string }[]; count: number };
+  type ChangedKey = { name: string; change: string };
+  type FolderChange = Origin & { revisions: string[]; keys: ChangedKey[]; count: number; isPartial: boolean };
   type FolderHistory = { changes: FolderChange[]; next?: string; compacted?: number };
   type Order = "name" | "value" | "changed";
   type Sides = { prefix: string; otherPrefix: string; otherRevision: string };
