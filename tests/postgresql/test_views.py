@@ -29,6 +29,23 @@ class ViewTests(ViewCases, OnPostgreSQL, SynchronousTestCase):
         self.assertEqual(self.select(rights), before)
         self.assertIn("=r/", str(before))
 
+    def test_rights_of_a_new_table(self) -> None:
+        """The table that an upgrade adds has the owner and the privileges of the others, and not the default ones."""
+        self.backend.close()
+        schema = self.select("SELECT current_schema()")[0][0]
+        owner, reader, anonymous = roles = [f'"{name} %_{schema}"' for name in ("Owner", "reader", "anonymous")]
+        self.execute("DROP TABLE revision_origins", *(f"CREATE ROLE {role}" for role in roles))
+        self.addCleanup(self.execute, f"DROP OWNED BY {', '.join(roles)} CASCADE", f"DROP ROLE {', '.join(roles)}")
+        self.execute(
+            f"ALTER TABLE revisions OWNER TO {owner}",
+            "ALTER TABLE revisions ENABLE ROW LEVEL SECURITY",
+            f"GRANT SELECT ON revisions TO {reader}",
+            f"ALTER DEFAULT PRIVILEGES IN SCHEMA {schema} GRANT ALL ON TABLES TO {anonymous}",
+        )
+        self.backend.open()
+        rights = "SELECT relowner, relrowsecurity, unnest(relacl)::text FROM pg_class WHERE oid = '{}'::regclass"
+        self.assertCountEqual(self.select(rights.format("revision_origins")), self.select(rights.format("revisions")))
+
     def test_login_is_replaced(self) -> None:
         """A view of a former login goes to the owner of the tables, and keeps its readers."""
         self.backend.close()

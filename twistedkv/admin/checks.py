@@ -360,7 +360,9 @@ def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
         elif left < _EXPIRES_SOON:
             yield Finding(Severity.WARNING, f"{name} expires in {left.days} days", advice)
     expiring = sorted((end, name) for name, end in facts.clients.items() if end - facts.now < _EXPIRES_SOON)
-    advice = "Renew or replace its files, and restart it, or revoke it if it is unused: see tkv help certificates"
+    advice = (
+        "Renew its files, or invite it again if it has a TTL, or revoke it if it is unused: see tkv help certificates"
+    )
     for end, name in expiring[:_MAX_CLIENT_WARNINGS]:
         when = f"expires in {(end - facts.now).days} days" if end > facts.now else f"expired on {end:%Y-%m-%d}"
         yield Finding(Severity.WARNING, f"the certificate of {name} {when}", advice)

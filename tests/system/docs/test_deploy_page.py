@@ -2,6 +2,7 @@
 
 import re
 import shlex
+from functools import partial
 
 import yaml
 
@@ -14,13 +15,14 @@ class DeployPageTests(DocumentationCase):
     def sh(self, script):
         self.run_block(Block("", "sh", f"{script}\n"))
 
-    def run_job(self, name, event, user, revision=""):
-        """Run the steps of a job as GitHub does, and return its outputs."""
+    def run_job(self, name, event, user, **inputs):
+        """Run the steps of a job as GitHub does, and return what they print."""
         workflow = yaml.safe_load(example("deploy/workflow.yml").read_text())
         files = {"vars.KV_CA": "ca.crt", "secrets.KV_CERT": "client.crt", "secrets.KV_KEY": "client.key"}
         values = {name: (self.directory / user / file).read_text() for name, file in files.items()}
-        values |= {"vars.KV_ENDPOINTS": "https://127.0.0.1:2379", "needs.review.outputs.revision": revision}
-        exported, outputs = self.directory / "github-env", self.directory / "github-output"
+        values |= {"vars.KV_ENDPOINTS": "https://127.0.0.1:2379"}
+        values |= {f"inputs.{name}": text for name, text in inputs.items()}
+        exported, outputs = self.directory / "github-env", self.directory / "job.log"
         for file in (exported, outputs):
             file.write_text("")
         for step in workflow["jobs"][name]["steps"]:
@@ -28,10 +30,10 @@ class DeployPageTests(DocumentationCase):
             if "run" in step and (wanted == f"'{event}'") == (comparison == "=="):
                 given = workflow["env"] | step.get("env", {})
                 variables = [f"{key}={values.get(text.strip('${ }'), text)}" for key, text in given.items()]
-                variables += [f"GITHUB_ENV={exported}", f"GITHUB_OUTPUT={outputs}", "GITHUB_SHA=abc", "RUNNER_TEMP=."]
+                variables += [f"GITHUB_ENV={exported}", "GITHUB_SHA=abc", "RUNNER_TEMP=."]
                 variables += ["HOME=/nonexistent", *exported.read_text().split()]
-                self.sh(shlex.join(["env", *variables, "bash", "-eo", "pipefail", "-c", step["run"]]))
-        return dict(re.findall(r"(\w+)=(.*)", outputs.read_text()))
+                self.sh(f"{shlex.join(['env', *variables, 'bash', '-ec', step['run']])} >> {outputs}")
+        return outputs.read_text()
 
     def test_guide_and_workflow(self):
         self.sh("twistedkv --data-dir=data")
@@ -47,11 +49,13 @@ class DeployPageTests(DocumentationCase):
             self.assertIn("InvalidSettingsError", str(error))
         layer.write_text("page_size: 50")
         self.assertRaises(self.failureException, self.run_job, "review", "schedule", "review")
-        reviewed = self.run_job("review", "push", "review")
+        (revision,) = re.findall(r"--if-unchanged-since=(\d+)", self.run_job("review", "push", "review"))
+        apply = partial(self.run_job, "apply", "workflow_dispatch", "deploy", revision=revision)
+        self.assertRaises(self.failureException, apply, commit="earlier")
         self.sh("tkv put prod/added since")
-        error = self.assertRaises(self.failureException, self.run_job, "apply", "push", "deploy", **reviewed)
+        error = self.assertRaises(self.failureException, apply, commit="abc")
         self.assertIn("prod/added", str(error))
         self.sh("tkv del prod/added")
-        self.run_job("apply", "push", "deploy", **reviewed)
+        apply(commit="abc")
         self.run_job("review", "schedule", "review")
         self.run_block(Block("", "console", "$ tkv get prod/secrets/token --print-value-only\nkept\n"))

@@ -1,7 +1,7 @@
 """What the review of ``import`` adds for deployments: conditions, a check, JSON, and a status for differences."""
 
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from tempfile import TemporaryFile
 from typing import Final
@@ -20,6 +20,7 @@ from twistedkv.keyspace.comparing import REPEATABLE_TXN
 from twistedkv.keyspace.plans.executor import PlanExecutor
 from twistedkv.keyspace.plans.plan import OmissionReason, Plan, PlannedChange
 from twistedkv.keyspace.plans.verifying import changed_since, resulting_keys
+from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import TxnRequest
 from twistedkv.text.plurals import counted
 
@@ -39,11 +40,18 @@ class ImportReview(PlanReview):
     _values: list[object] = field(default_factory=list, init=False)  # All changes, for JSON.
     _deleted: dict[int, bytes] = field(default_factory=dict, init=False)  # By their position among the changes.
     _noted: int = field(default=0, init=False)
+    _imported: set[bytes] = field(default_factory=set, init=False)  # The keys of the files, for the check.
 
     @property
     def prints_json(self) -> bool:
         """Whether standard output is JSON. A preview before a question is always text."""
         return current_settings().write_out == "json" and (self.flags.dry_run or self.flags.yes)
+
+    async def reading(self, batches: AsyncIterator[Sequence[KeyValue]]) -> AsyncIterator[Sequence[KeyValue]]:
+        """Pass on the keys of the files."""
+        async for batch in batches:
+            self._imported.update(pair.key for pair in batch if self.check)
+            yield batch
 
     def note(self, change: PlannedChange) -> None:
         super().note(change)
@@ -91,7 +99,7 @@ class ImportReview(PlanReview):
     async def _run_check(self, plan: Plan, command: str) -> None:
         from twistedkv.agent.supervisor import run_step  # Windows lacks some of its imports.
 
-        keys = await resulting_keys(self.channel, plan, self.prefix)
+        keys = await resulting_keys(self.channel, plan, self.prefix, self._imported)
         texts = {key.decode(errors="surrogateescape"): keys[key].decode(errors="surrogateescape") for key in keys}
         with TemporaryFile("w+", encoding="ascii") as file:
             print(json.dumps(texts), file=file)

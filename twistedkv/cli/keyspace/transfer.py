@@ -286,7 +286,7 @@ def _import(
     if prune and not scope.prefix:
         hint = "name it with its final slash, as in --to=shop/, or as in --from=shop/ if the file's keys begin with it"
         raise CommandError("--prune needs the folder whose other keys it may delete", ExitStatus.BAD_ARGUMENTS, hint)
-    if scope.prefix and any(pattern.startswith((scope.prefix, b"/")) for pattern in scope.excluded):
+    if scope.prefix and any(pattern.startswith((scope.prefix, b"/", b"./")) for pattern in scope.excluded):
         # Such a pattern would protect nothing.
         text = f"--exclude takes names without the prefix {readable(scope.prefix)} or a leading slash"
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
@@ -295,7 +295,7 @@ def _import(
 
     async def work(channel: Channel) -> ExitStatus:
         review = ImportReview(messages, flags, channel=channel, prefix=source.new, **options)
-        batches = _batches(source, files, prune, flags.partial_name)
+        batches = review.reading(_batches(source, files, prune, flags.partial_name))
         return await review.run(channel, lambda planner: plan_import(planner, batches, scope))
 
     try:

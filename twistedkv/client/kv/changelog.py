@@ -75,7 +75,8 @@ class Changelog:
                 response = await self._channel.unary(CHANGES, self._request)
             except KVError as error:
                 if error.code is Code.UNIMPLEMENTED:
-                    raise RPCError(error.code, "only twistedkv 2.0 and later list the changes of a prefix") from error
+                    text = "this server cannot list the changes of a prefix; connect to one with twistedkv 2.0 or later"
+                    raise RPCError(error.code, text) from error
                 raise
             self.compacted, self._request.position = response.compacted, response.position
             for part in response.revisions:

@@ -220,7 +220,7 @@ def _explain_tls(error: ssl.SSLError, names: SettingNames) -> tuple[str, str]:
     if "CERTIFICATE_REQUIRED" in reason or "HANDSHAKE_FAILURE" in reason:
         return f"the server requires a client certificate ({names.pair})", "cert"
     if "CERTIFICATE_EXPIRED" in reason:
-        return f"the client certificate has expired; renew it, or specify another one ({names.pair})", "cert"
+        return f"the client certificate has expired; replace it, or specify another one ({names.pair})", "cert"
     if "ALERT" in reason and ("CERTIFICATE" in reason or "UNKNOWN_CA" in reason):
         reason = "the server rejected the client certificate; it must be signed by a CA that the server trusts"
         return reason, "cert"

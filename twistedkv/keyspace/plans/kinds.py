@@ -65,8 +65,10 @@ class ImportScope:
     def excludes(self, key: bytes) -> bool:
         """Whether a pattern matches the key, or a folder that contains it."""
         name = key.removeprefix(self.prefix).decode(errors="surrogateescape")
-        patterns = (pattern.decode(errors="surrogateescape") for pattern in self.excluded)
-        return any(fnmatchcase(name, each) or fnmatchcase(name, f"{each.removesuffix('/')}/*") for each in patterns)
+        patterns = [pattern.decode(errors="surrogateescape") for pattern in self.excluded]
+        patterns += [f"{each.removesuffix('/')}/*" for each in patterns]
+        # The prefix ends in a slash, so "*/password" also matches "password".
+        return any(fnmatchcase(name, each) or (each[0] == "*" and fnmatchcase(f"/{name}", each)) for each in patterns)
 
 
 @dataclass(frozen=True, slots=True)

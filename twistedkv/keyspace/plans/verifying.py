@@ -1,5 +1,7 @@
 """Examines a finished plan before it is applied. These functions change nothing."""
 
+from collections.abc import Container
+
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
 from twistedkv.keyspace.comparing import read_keys
@@ -24,9 +26,13 @@ async def changed_since(channel: Channel, plan: Plan, revision: int) -> list[byt
     return sorted(changed)
 
 
-async def resulting_keys(channel: Channel, plan: Plan, prefix: bytes) -> dict[bytes, bytes]:
-    """The values that the keys with a prefix have after an import's plan, by their names without the prefix."""
-    values = {pair.key: pair.value async for pair in RangeReader(channel, prefix, plan.revision).pairs()}
+async def resulting_keys(channel: Channel, plan: Plan, prefix: bytes, imported: Container[bytes]) -> dict[bytes, bytes]:
+    """The values that the keys with a prefix have after an import's plan, by their names without the prefix.
+
+    Keys with a lease, such as locks, are left out unless they are among the ``imported`` ones.
+    """
+    pairs = RangeReader(channel, prefix, plan.revision).pairs()
+    values = {pair.key: pair.value async for pair in pairs if not pair.lease or pair.key in imported}
     for part in plan.parts:
         for operation in plan.units.request(part).success:
             if operation.HasField("request_put"):

@@ -56,6 +56,7 @@ from twistedkv.storage.postgresql.binarycopy import copied
 from twistedkv.storage.postgresql.copies import allow_copies
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, key_of
 from twistedkv.storage.postgresql.rebuilding import in_use_error, is_free
+from twistedkv.storage.postgresql.rights import copy_rights
 from twistedkv.storage.postgresql.schemas import MemberSchema
 from twistedkv.storage.postgresql.servers import ServerConnector
 from twistedkv.storage.postgresql.url import LOCATION
@@ -401,6 +402,9 @@ class PostgreSQL(SeekingDialect):
 
     def prepare_tables(self, connection: Connection) -> None:
         allow_copies(connection)  # This comes before a migration, whose changes a publication would prevent.
+
+    def copy_rights(self, connection: Connection, source: Table, target: Table) -> None:
+        copy_rights(connection, source.name, target.name)
 
     def bulk_insert(self, connection: Connection, rows: Sequence[RevisionRow]) -> bool:
         if len(rows) < MIN_ROWS_TO_COPY:

@@ -356,6 +356,9 @@ class Dialect(ABC):
     def prepare_tables(self, connection: Connection) -> None:  # noqa: B027
         """Called for each new connection, in a transaction, when the tables exist but may still need a migration."""
 
+    def copy_rights(self, connection: Connection, source: Table, target: Table) -> None:  # noqa: B027
+        """Give a table that an upgrade has just created the owner and the privileges of another one."""
+
     def rename_table(self, connection: Connection, name: str, new_name: str) -> None:
         """Rename a table in a migration."""
         quote = connection.dialect.identifier_preparer.quote_identifier

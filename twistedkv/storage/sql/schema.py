@@ -445,6 +445,7 @@ def bring_up_to_date(
         connection.execute(update(schema_version).values(version=step))
     if not has_own_table(connection, revision_origins.name, columns_of(revision_origins)):
         create_tables(connection, [revision_origins])
+        dialect_of(connection).copy_rights(connection, revisions, revision_origins)
 
 
 def columns_of(table: Table) -> Iterable[str]:

@@ -1,9 +1,12 @@
 """``import`` in a deployment: review with the permission to read, and then apply exactly that."""
 
+import json
+import os
 import re
 from collections.abc import AsyncIterator
 
 from tests.support.commands.changes import ImportCase, Terminal
+from twistedkv.agent import supervisor
 from twistedkv.client.transport.channel import Channel
 from twistedkv.keyspace.plans.executor import PlanExecutor
 from twistedkv.pb.auth_pb2 import Permission
@@ -165,7 +168,7 @@ class UnchangedSinceTests(DeployCase):
 class SelectionTests(DeployCase):
     def test_exclude(self) -> None:
         """A pattern protects keys and folders from --prune. The keys of the file are still written."""
-        kept = {"app/secrets/a/b", "app/tls/key", "app/db/password", "app/é"}
+        kept = {"app/secrets/a/b", "app/tls/key", "app/db/password", "app/password", "app/é"}
         for key in (*kept, "app/tls2"):
             self.put(key, "1")
         patterns = ("secrets/", "tls", "*/password", "?", "changed")
@@ -174,8 +177,22 @@ class SelectionTests(DeployCase):
         self.assertEqual(self.data()["app/changed"], ("new", 0))
 
     def test_options_that_would_protect_nothing(self) -> None:
-        for option in ("--exclude=", "--exclude=app/pruned", "--exclude=/pruned", "--check="):
+        for option in ("--exclude=", "--exclude=app/pruned", "--exclude=/pruned", "--exclude=./pruned", "--check="):
             self.assertEqual(self.refusal(*self.command, "--yes", option).status, 128)
+
+    def test_check_gets_no_locks(self) -> None:
+        """It gets a key with a lease only if the file has that key."""
+        self.grant(7)
+        for key in ("app/lock/7", "app/same"):
+            self.put(key, "old", lease=7)
+        given = []
+
+        async def run_step(reactor, what, arguments, timeout_s, streams):
+            given.append(json.loads(os.read(streams[0], 1000)))
+
+        self.patch(supervisor, "run_step", run_step)
+        self.tkv(*self.command, "--dry-run", "--check=true")
+        self.assertEqual(given, [{"same": "old", "changed": "new", "created": "new"}])
 
     def test_layers(self) -> None:
         self.tkv(*self.command, self.file("changed: top", "prod.yaml"), "--yes")
