@@ -6,18 +6,20 @@ and ``prefix`` can name them instead.
 """
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from functools import lru_cache
 from math import ceil
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote_to_bytes, urlencode
 
 from twistedkv.api.rest.conditions import NO_CONDITIONS, Preconditions, parse_conditions
-from twistedkv.api.rest.problems import ProblemError, ProblemKind, invalid, quoted
+from twistedkv.api.rest.problems import ProblemError, ProblemKind, invalid, problem_of, quoted
 from twistedkv.api.v2.access import BasicCredentials, basic_credentials
+from twistedkv.errors import KVError
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.pb.keys import prefix_range
 from twistedkv.state.lease import MAX_TTL_S
+from twistedkv.state.operations import check_message
 
 KEYS_PATH: Final = "/kv"
 MAX_WAIT_S: Final = 3600
@@ -137,7 +139,7 @@ def parse_request(path: str, query: str, allowed: Collection[str], conditions: P
         is_recursive=_switch(parameters, "recursive"),
         start=parameters.get("start", b""),
         limit=_number(parameters, "limit", MAX_LIMIT) or DEFAULT_LIMIT,
-        message=parameters.get("message", b""),
+        message=message_in(parameters),
     )
 
 
@@ -235,6 +237,15 @@ def _moment(parameters: dict[str, bytes]) -> str:
     if parameters.get("at") == b"":
         raise invalid("The parameter at is empty. Give it a time such as 2026-12-17T14:00:00Z.")
     return parameters.get("at", b"").decode("utf-8", "replace")
+
+
+def message_in(parameters: Mapping[str, bytes]) -> bytes:
+    """The reason for a change. It is checked even if the request then changes nothing."""
+    try:
+        check_message(message := parameters.get("message", b""))
+    except KVError as error:
+        raise problem_of(error, is_change=True) from None
+    return message
 
 
 def _switch(parameters: dict[str, bytes], name: str) -> bool:

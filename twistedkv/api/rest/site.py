@@ -21,6 +21,7 @@ from twistedkv.api.rest.requests import (
     KEYS_PATH,
     RestHeaders,
     RestRequest,
+    message_in,
     parse_headers,
     parse_parameters,
     parse_request,
@@ -135,7 +136,7 @@ class RestHandlers:
     def route(self, method: str, path: str, query: str, headers: RestHeaders, fields: HeaderFields) -> Route:
         """See :class:`_Handlers`."""
         if path == TXN_PATH:
-            request = _ALL_KEYS._replace(message=parse_parameters(query, _OTHERS[path][method]).get("message", b""))
+            request = _ALL_KEYS._replace(message=message_in(parse_parameters(query, _OTHERS[path][method])))
             _check_body(headers)
             if headers.conditions.match is not None or headers.conditions.none_match is not None:
                 raise invalid('A transaction takes no If-Match or If-None-Match. Put its conditions into "if".')

@@ -54,6 +54,7 @@ class HistoryService:
             )
         if not request.serializable and max(request.seconds, default=-1) >= self.database.times.last_second:
             await self.reads.until_readable()  # The cluster may have more revisions from before that time.
+        self.database.times.bound_undated()  # Right after a start, the periodic task may not have done this yet.
         header = self.headers.now()
         oldest, newest = max(self.store.compacted, 1), self.store.revision
         response = TimesResponse()

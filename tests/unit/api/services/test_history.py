@@ -30,7 +30,7 @@ class InlineDatabase:
 
     def __init__(self, backend: Any) -> None:
         self.backend = backend
-        self.times = SimpleNamespace(now=lambda: 1_000, last_second=106, doubted_after=0)
+        self.times = SimpleNamespace(now=lambda: 1_000, last_second=106, doubted_after=0, bound_undated=lambda: None)
 
     def ask_for_client(self, query: StorageQuery) -> Deferred[Any]:
         return maybeDeferred(query.run, self.backend)
