@@ -252,7 +252,7 @@ class AccessTests(UsersCase):
         page = self.open_page(f"{self.start_console('--user', f'alice:{PASSWORD}')}#/keys/a/1")
         buttons = page.locator("main .toolbar > button")
         changes = ["Edit", "Copy to…", "Rename", "Delete"]
-        tools = ["Go back in time", "Compare", "New key here"]
+        tools = ["Go back in time", "History", "Compare", "New key here"]
         expect(buttons).to_have_text(["New key", *changes])
         for path, expected in (
             ("a/", tools),
