@@ -256,7 +256,7 @@ class AccessTests(UsersCase):
         expect(buttons).to_have_text(["New key", *changes])
         for path, expected in (
             ("a/", tools),
-            ("b/", tools[:2]),
+            ("b/", tools[:3]),
             ("a/2", ["Create"]),
             ("a/4", []),
             ("a/5", ["Copy to…"]),

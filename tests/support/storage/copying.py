@@ -5,7 +5,16 @@ from pathlib import Path
 
 from tests.support.storage.databases import OnDatabase, run_python, sqlite_at
 from twistedkv.storage import copying
-from twistedkv.storage.backend import Backend, Batch, Bucket, RevisionRow, RevisionTime, TimedBackend, pack
+from twistedkv.storage.backend import (
+    Backend,
+    Batch,
+    Bucket,
+    OriginRecord,
+    RevisionRow,
+    RevisionTime,
+    TimedBackend,
+    pack,
+)
 from twistedkv.storage.contract import EVERYTHING, put, tombstone
 from twistedkv.storage.copying import copy_database, hash_database, is_empty
 from twistedkv.storage.memory import MemoryBackend
@@ -34,15 +43,17 @@ def filled(backend: Backend) -> Backend:
     records: dict[tuple[Bucket, bytes], bytes | None] = {(bucket, bucket.value.encode()): b"\0" for bucket in Bucket}
     records[Bucket.AUTH_USERS, b"long" * 1_000] = b"name"
     times = [RevisionTime(2, 1_000), RevisionTime(4, 1_005)]
-    backend.write(Batch(rows, {**records, (Bucket.META, b"revision"): b"19"}, times))
+    origins = [OriginRecord(main, main, b"\0\xff") for main in range(2, 9)]
+    backend.write(Batch(rows, {**records, (Bucket.META, b"revision"): b"19"}, times, origins))
     return backend
 
 
 def content(backend: Backend) -> tuple[object, ...]:
-    """All rows, records and times."""
+    """All rows, records, times and origins."""
     assert isinstance(backend, TimedBackend)
     records = {bucket: backend.records(bucket) for bucket in Bucket}
-    return backend.scan(0, EVERYTHING, 1_000), records, backend.scan_times(0, 1_000, 1_000)
+    times, origins = backend.scan_times(0, 1_000, 1_000), backend.scan_origins(0, 1_000, 1_000)
+    return backend.scan(0, EVERYTHING, 1_000), records, times, origins
 
 
 class CopyCases(OnDatabase):

@@ -155,7 +155,7 @@ class AuditTests(SynchronousTestCase):
 
 
 _SECRET = "a-secret"
-_SECRET_FIELDS = ("value", "password", "hashedPassword", "private_key")
+_SECRET_FIELDS = ("value", "message", "password", "hashedPassword", "private_key")
 _READS = {
     *("Range", "RangeStream", "Watch", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases", "MemberList", "Status"),
     *("Hash", "HashKV", "Leader", "Observe", "AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList", "List"),
