@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final
 from playwright.sync_api import Browser, ConsoleMessage, Error, Locator, Page, expect, sync_playwright
 
 from tests.support.programs import require
-from tests.support.servers.cases.console import ConsoleCase, start_console
+from tests.support.servers.cases.console import PASSWORD, ConsoleCase, start_console
 from tests.support.servers.launchers.processes import ServerProcess, TLSFiles, TwistedkvProcess
 from twistedkv.app.pki.files.directory import KeyPairFiles
 from twistedkv.pb import rpc_pb2 as pb
@@ -169,6 +169,13 @@ class BrowserCase(ConsoleCase):
     def confirm(self, action: str, **fields: str) -> None:
         """Fill in the dialog that is open, and press its button."""
         self.dialog(**fields).get_by_role("button", name=action, exact=True).click()
+
+    def sign_in(self, user: str, password: str = PASSWORD, page: Page | None = None) -> None:
+        """Fill in the form of a member's console."""
+        dialog = (page or self.page).locator("dialog.login")
+        dialog.get_by_label("User").fill(user)
+        dialog.get_by_label("Password").fill(password)
+        dialog.get_by_label("Password").press("Enter", no_wait_after=True)
 
     def press(self, button: str) -> None:
         """Click the button whose name contains this text."""

@@ -7,6 +7,7 @@ from playwright.sync_api import APIResponse, Route, expect
 from tests.console.browser import SharedServerCase
 from twistedkv.pb.rpc_pb2 import (
     CompactionRequest,
+    DeleteRangeRequest,
     PutRequest,
     RangeRequest,
     RequestOp,
@@ -33,14 +34,52 @@ class LiveTests(SharedServerCase):
         expect(self.page.locator(".value")).to_have_text("other")
 
     def test_many_changes(self) -> None:
-        """After more changes than the page gets, it reads the keys again, and keeps the sizes until it has new ones."""
+        """After more changes than the page gets, it reads the keys again."""
         self.open_with({"a/1": "1"})
         expect(self.row("a/")).to_contain_text("1 key, 4 B")
-        self.page.route("**/sizes", lambda route: route.abort())
-        puts = [PutRequest(key=key.encode()) for key in ("skipped", *(f"b/{number}" for number in range(120)))]
+        puts = [PutRequest(key=key.encode()) for key in ("Skipped", "a/2", *(f"b/{number}" for number in range(120)))]
         self.call(TxnRequest(success=[RequestOp(request_put=each) for each in puts]))
-        expect(self.row("skipped")).to_be_visible(timeout=20_000)
-        expect(self.row("a/")).to_contain_text("1 key, 4 B")
+        expect(self.row("Skipped")).to_be_visible(timeout=20_000)
+        expect(self.row("a/")).to_contain_text("2 keys, 7 B")
+
+    def test_large_folder(self) -> None:
+        """All pages of a folder that were loaded follow the store."""
+        self.open_with({f"a/{number:03}": "" for number in range(300)})
+        self.row("a/").click()
+        rows = self.page.get_by_role("treeitem")
+        for count in range(31, 301, 30):
+            expect(rows.nth(count - 1)).to_be_attached()
+            self.page.get_by_role("tree").locator(":scope > :last-child").evaluate("row => row.scrollIntoView()")
+        expect(rows).to_have_count(301)
+        self.call(DeleteRangeRequest(key=b"a/", range_end=b"a/250"))
+        expect(rows).to_have_count(51)
+        self.call(DeleteRangeRequest(key=b"a/", range_end=b"a0"))
+        expect(rows).to_have_count(0)
+
+    def test_search_results(self) -> None:
+        """Found keys follow their values. After more changes than the page gets, it offers to search again."""
+        self.open_with({f"a/{number:03}": "needle" for number in range(150)} | {"b": "hay", "c": "needle"})
+        rows = self.page.get_by_role("treeitem")
+        expect(rows).to_have_count(3)
+        self.page.get_by_role("searchbox").fill("needle")
+        self.page.keyboard.press("Enter")
+        expect(rows).to_have_count(151)
+        self.put("b", "a needle")
+        self.put("c", "hay")
+        expect(rows.last).to_contain_text("a needle")
+        expect(rows).to_have_count(151)
+        self.call(DeleteRangeRequest(key=b"a/", range_end=b"a0"))
+        expect(rows).to_have_count(1)
+        self.press("Search again")
+        expect(self.page.get_by_role("button", name="Search again")).to_have_count(0)
+
+    def test_ages(self) -> None:
+        """The time since a change grows while the page is open."""
+        self.open_with({"k": ""})
+        self.row("k").click()
+        detail = self.page.get_by_role("region", name="Selection")
+        expect(detail).to_contain_text(re.compile(r"just now|\d s ago"))
+        expect(detail).to_contain_text(re.compile(r"\d\d s ago"))
 
     def test_late_answer(self) -> None:
         """An answer that comes late does not replace a newer value."""
@@ -108,21 +147,14 @@ class LiveTests(SharedServerCase):
     def test_earlier_changes_fail(self) -> None:
         """If the earlier changes cannot be read, the view says so, and can try again."""
         self.open_with({"a": "1"})
-
-        def fail_earlier(route: Route) -> None:
-            if "earlier" in route.request.post_data_json:
-                route.abort()
-            else:
-                route.continue_()
-
-        self.page.route("**/changes", fail_earlier)
+        self.page.route("**/past-changes", lambda route: route.abort())
         self.page.get_by_role("link", name="Changes").click()
         alert = self.page.get_by_role("alert")
-        expect(alert).to_contain_text("earlier changes")
+        expect(alert).to_be_visible()
         entries = self.page.get_by_role("listitem")
         expect(entries).to_have_count(0)
-        self.page.unroute("**/changes")
-        self.press("Try again")
+        self.page.unroute("**/past-changes")
+        self.press("Load from the history")
         expect(entries).to_contain_text(["created a 1"])
         expect(alert).to_have_count(0)
 

@@ -46,10 +46,10 @@ class OverviewTests(SharedServerCase):
         expect(page.get_by_role("heading", name=f"{MARKUP}/")).to_be_visible()
 
     def test_largest(self) -> None:
-        """Prefixes are ranked and drawn by their bytes, not by their numbers of keys."""
-        self.open_with({"one/a": "x" * 195} | {f"many/{number}": "x" * 4 for number in range(10)})
-        expect(self.page.locator(".bars .label")).to_have_text(["one/", "many/"])
-        expect(self.page.locator(".bar").last).to_have_attribute("style", "width: 50%;")
+        """Prefixes are ranked and drawn by their numbers of keys, because the size of a large one is not known."""
+        self.open_with({"one/a": "x" * 100_000} | {f"many/{number}": "x" * 4 for number in range(10)})
+        expect(self.page.locator(".bars .label")).to_have_text(["many/", "one/"])
+        expect(self.page.locator(".bar").last).to_have_attribute("style", "width: 10%;")
 
     def test_narrow(self) -> None:
         """On a phone, the introduction, the tree and all tabs are on the first screen."""

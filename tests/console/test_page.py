@@ -1,6 +1,7 @@
 """The page as a whole: several tabs, outages and streams."""
 
 from signal import SIGINT
+from urllib.parse import quote
 
 from playwright.sync_api import expect
 
@@ -28,6 +29,35 @@ class PageTests(SharedServerCase):
         page.unroute("**/users/view.js")
         self.press("Reload the page")
         expect(page.get_by_role("main")).to_contain_text("Roles")
+
+    def test_view_fails(self) -> None:
+        """A view that cannot be drawn says so, and leaves the other views usable."""
+        page = self.open_page(self.address)
+        broken = 'export function View() { throw new Error("broken"); }'
+        page.route("**/quotas/view.js", lambda route: route.fulfill(body=broken, content_type="text/javascript"))
+        page.get_by_role("link", name="Quotas").click()
+        expect(page.get_by_role("alert")).to_contain_text("broken")
+        page.get_by_role("link", name="Keys", exact=True).click()
+        expect(page.get_by_role("treeitem")).to_have_count(1)
+        self.assertEqual({each.message for each in self.complaints}, {"broken"})
+        self.complaints.clear()
+
+    def test_spaces(self) -> None:
+        """Names that differ only in their spaces look different, and what is shown can be typed to find the key."""
+        names = ("x/a b", "x/a  b", "x/a\u00a0b", "x/ a b", "x/a b ", "x/a\u3000b", "x/a\u2003b")
+        self.open_with(dict.fromkeys(names, ""))
+        shown = []
+        for name in names:
+            self.page.evaluate("name => location.hash = `#/keys/${encodeURIComponent(name)}`", name)
+            expect(self.page.get_by_role("treeitem", selected=True)).to_have_attribute(
+                "data-id", quote(name.encode().decode("latin-1"), safe="")
+            )
+            self.press("Delete")
+            shown.append(self.dialog().inner_text().replace("\u00a0", " ").replace("\u2003", " "))
+            self.page.keyboard.press("Escape")
+        self.assertEqual(len(set(shown)), len(names))
+        self.page.get_by_role("searchbox").fill(r"x/a\x20\x20")
+        expect(self.page.get_by_role("treeitem")).to_have_text([r"a\x20\x20b"])
 
     def test_left_stream(self) -> None:
         """A stream ends when the page stops reading it, not only when the tab is closed."""

@@ -144,7 +144,7 @@ class HistoryTests(SharedServerCase):
         self.assertEqual(self.value_of("k"), "one")
         self.call(CompactionRequest(revision=self.call(RangeRequest(key=b"k")).header.revision))
         revisions.last.get_by_role("button", name="Restore").click()
-        expect(self.page.get_by_role("alert").first).to_contain_text("revision has been compacted")
+        expect(self.page.get_by_role("alert").first).to_contain_text("compacted")
 
     def test_deleted(self) -> None:
         """A deleted key can be put back."""

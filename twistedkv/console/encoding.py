@@ -4,6 +4,7 @@ As in etcd's own JSON API, keys and values are base64, and 64-bit numbers are st
 """
 
 from base64 import b64decode, b64encode
+from codecs import utf_8_decode
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final
@@ -19,9 +20,13 @@ def base64_of(data: bytes) -> str:
     return b64encode(data).decode("ascii")
 
 
-def preview_of(value: bytes) -> str:
-    """Encode the beginning of a value."""
-    return base64_of(value[:_PREVIEW_BYTES])
+def preview_of(value: bytes, limit_bytes: int = _PREVIEW_BYTES) -> str:
+    """Encode the beginning of a value. Text is cut between two characters, or the page would take it for binary."""
+    start = value[:limit_bytes]
+    with suppress(UnicodeDecodeError):
+        _, length = utf_8_decode(start, "strict", len(value) <= limit_bytes)
+        start = start[:length]
+    return base64_of(start)
 
 
 def parameter_of[T](parameters: Mapping[str, Any], name: str, kind: type[T], default: T | None = None) -> T:

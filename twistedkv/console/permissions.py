@@ -6,10 +6,11 @@ from typing import Final, Protocol
 
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.refusals import action_of
 from twistedkv.errors import FutureRevisionError, PermissionDeniedError, UserEmptyError
 from twistedkv.pb import auth_pb2 as auth
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.keys import FROM_KEY, prefix_end
+from twistedkv.pb.keys import FROM_KEY, prefix_end, prefix_range
 from twistedkv.state.auth.store import ROOT
 
 ALL_KEYS: Final = (b"\0", b"\0")
@@ -75,6 +76,33 @@ async def readable_ranges(session: UserConnection) -> list[tuple[bytes, bytes]]:
     if not found:
         raise PermissionDeniedError
     return without_overlaps(found)
+
+
+async def readable_below(session: UserConnection, prefix: bytes) -> list[tuple[bytes, bytes]]:
+    """The parts of :func:`readable_ranges` that are below a prefix.
+
+    Raises:
+        PermissionDeniedError: there are none.
+    """
+    start, end = prefix_range(prefix)
+    if prefix and not session.user:
+        return [(start, end)]  # The roles are unknown, so the cluster decides.
+    ranges = within(await readable_ranges(session), prefix)
+    if not ranges:
+        raise PermissionDeniedError(action_of(pb.RangeRequest(key=start, range_end=end)))
+    return ranges
+
+
+def within(ranges: Sequence[tuple[bytes, bytes]], prefix: bytes) -> list[tuple[bytes, bytes]]:
+    """The parts of ranges that are below a prefix. A single key has no end."""
+    lowest, last = prefix_range(prefix)
+    found = []
+    for key, range_end in ranges:
+        start = max(key, lowest)
+        end = min((end for end in (range_end or key + b"\0", last) if end != FROM_KEY), default=FROM_KEY)
+        if start < end or end == FROM_KEY:
+            found.append((start, end if range_end else b""))
+    return found
 
 
 def without_overlaps(ranges: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:

@@ -8,7 +8,7 @@ origin of a request, and another origin can only send :data:`PROOF` after a CORS
 from collections.abc import Awaitable, Callable, Coroutine, Set
 from contextlib import aclosing
 from typing import Any, Final, NamedTuple
-from urllib.parse import parse_qs
+from urllib.parse import parse_qs, unquote
 
 import orjson
 from twisted.internet.defer import CancelledError, Deferred
@@ -19,7 +19,7 @@ from twistedkv.api.rest.origins import is_foreign
 from twistedkv.console.actions.routes import ACTIONS, STREAMS, Action, Stream
 from twistedkv.console.files import INDEX, StaticFile, find_file, security_fields
 from twistedkv.console.forwarding import METHODS, forward
-from twistedkv.console.outages import describe_failure, describe_timeout
+from twistedkv.console.outages import describe_error, describe_failure
 from twistedkv.console.sessions import ConsoleLogin, ConsoleSession, LoginMethod, SessionStore, SignedOutError
 from twistedkv.console.snapshots import PATH as SNAPSHOTS
 from twistedkv.console.snapshots import SnapshotDownload
@@ -44,6 +44,7 @@ from twistedkv.scheduling.periodic import PeriodicCall
 
 PATH: Final = "/ui/"
 PROOF: Final = "x-twistedkv-console"  # The page sends this header field with each request.
+USER: Final = "x-twistedkv-user"  # The user for whom the page was loaded, percent-encoded.
 
 _JSON: Final = HeaderFields(
     [(b"Content-Type", b"application/json"), (b"Cache-Control", b"no-store"), *security_fields()]
@@ -158,7 +159,7 @@ class _PageRequest(NamedTuple):
             self.site.sessions.end(secret)
             writer.respond(CompleteResponse(200, _JSON, b"{}"))
             return None
-        if session is None:
+        if session is None or not _is_meant_for(session, self.head):
             writer.respond(_SIGNED_OUT)
             return None
         if method := METHODS.get(self.name):
@@ -198,7 +199,7 @@ class _PageRequest(NamedTuple):
         try:
             session = await login.admit(peer, user, password)
         except KVError as error:
-            writer.respond(error_response(error.code, describe_timeout(error)))
+            writer.respond(error_response(error.code, describe_error(error)))
             return
         sessions = self.site.sessions
         sessions.end(_cookie_of(self.head))  # The new cookie replaces the old one.
@@ -316,6 +317,11 @@ def _sent_file(file: StaticFile, head: RequestHead) -> RequestHandler:
     if file.tag in field_of(head.fields, "if-none-match"):  # A proxy may have added "W/".
         return FixedHandler(CompleteResponse(304, file.fields, b""))
     return FixedHandler(CompleteResponse(200, file.fields, file.body))
+
+
+def _is_meant_for(session: ConsoleSession, head: RequestHead) -> bool:
+    """Whether the page belongs to the session's user. Tabs share the cookie, and anybody may sign in on another one."""
+    return all(unquote(value) == session.user for name, value in head.fields if name == USER)
 
 
 def _cookie_name(head: RequestHead) -> str:

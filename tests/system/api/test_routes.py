@@ -28,7 +28,7 @@ from twistedkv.pb.auth_pb2 import Permission
 # The user shop has the prefix shop/. The prefix blog/ belongs to another user.
 _SECRET = "the blog's secret"
 _LEASES = {"shop": 1, "blog": 2}
-_DENIALS = ("permission denied", "user name is empty", "needs the certificate of an invitation")
+_DENIALS = ("permission denied", "not have permission", "user name is empty", "needs the certificate of an invitation")
 
 _FOR_ANYONE = {
     *("Health/Check", "Health/List", "Health/Watch", "ServerReflection/ServerReflectionInfo"),
@@ -76,7 +76,7 @@ _CONSOLE_FOR_USERS = {
     *("check-cluster", "cluster", "compare-members", "health", "verify-backup", "has-v2-keys", "v2-warning"),
     *("leases-left", "made-changes", "quotas", "revision-at", "rights", "session", "times", "users"),
     # They leave out the keys for which the user has no permission.
-    *("changes", "earlier-changes", "latest", "search", "bring-back", "edit", "import", "restore"),
+    *("earlier-changes", "latest", "search", "bring-back", "edit", "import", "restore"),
     *("services", "service-changes", "earlier-service-changes"),
 }
 
@@ -310,6 +310,8 @@ class RouteTests(ConsoleCase):
         special = {
             "defragment": {"ids": [member_id]},
             "import": {"name": "a.json", "content": _base64('{"a": "1"}'), "from": "", "to": blog},
+            "matching-keys": {"words": _base64("blog"), "names": [_base64("blog/a")]},
+            "past-changes": {"after": 0, "name": ""},
             "v2": {"key": "/a"},
         }
 
@@ -326,5 +328,5 @@ class RouteTests(ConsoleCase):
         self.assertEqual(showing_secret(found), set())
         served = {name for name, (status, text) in found.items() if status == 200 and '"code":' not in text}
         self.assertEqual(served, _CONSOLE_FOR_USERS)
-        readers = {"history", "table", "export", "services"}
+        readers = {"history", "past-changes", "table", "export", "services"}
         self.assertEqual(showing_secret(answers("root", readers)), readers)

@@ -107,7 +107,8 @@ class ServerTests(ConsoleCase):
         self.connect()
         self.assertEqual(self.ask("v3/kv/put", key=b"a", value=bytes(1_500_000))[0], 200)
         status, answer = self.ask("v3/kv/put", key=b"a", value=bytes(1_600_000))
-        self.assertEqual((status, answer["message"]), (400, "etcdserver: request is too large"))
+        self.assertEqual(status, 400)
+        self.assertIn("--max-request-bytes", answer["message"])
 
     def test_access(self) -> None:
         """The console answers as the server decides: with bytes, open ends, and ranges that only suffice together."""

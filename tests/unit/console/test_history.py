@@ -11,7 +11,8 @@ from twistedkv.client.kv import replay
 from twistedkv.console.actions import latest, services
 from twistedkv.console.encoding import base64_of
 from twistedkv.console.history import deletions
-from twistedkv.console.history.search import QUICK_SEARCH, SEARCH, within
+from twistedkv.console.history.search import QUICK_SEARCH, SEARCH
+from twistedkv.console.permissions import within
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.history_pb2 import TimesRequest, TimesResponse

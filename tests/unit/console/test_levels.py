@@ -20,9 +20,10 @@ from twistedkv.pb.rpc_pb2 import RangeRequest, RangeResponse, ResponseOp, TxnReq
 class KeyRanges:
     """A channel that answers Range from some keys, and counts the keys that etcd would visit."""
 
-    def __init__(self, keys: set[bytes]) -> None:
+    def __init__(self, keys: set[bytes], values: dict[bytes, bytes] | None = None) -> None:
         self.reactor = Clock()
         self.keys = sorted(keys)
+        self.values = values or {}
         self.visited = 0
 
     async def unary(self, method: object, request: RangeRequest | TxnRequest) -> RangeResponse | TxnResponse:
@@ -38,7 +39,8 @@ class KeyRanges:
         found = [key for key in self.keys if key >= request.key and (key < end or end == b"\0")]
         self.visited += len(found)
         limited = found[: request.limit]
-        return RangeResponse(kvs=[KeyValue(key=key) for key in limited], count=len(found), more=limited != found)
+        pairs = [KeyValue(key=key, value=self.values.get(key, b"")) for key in limited]
+        return RangeResponse(kvs=pairs, count=len(found), more=limited != found)
 
 
 class LevelTests(SynchronousTestCase):
@@ -74,20 +76,22 @@ class LevelTests(SynchronousTestCase):
         self.assertLess(channel.visited, 8 * len(keys))
 
     def test_sizes(self) -> None:
-        """Small levels are measured, large ones estimated from their first keys, and an empty one has no size."""
+        """A level has its true size or none, wherever its large values are."""
         keys = {b"small%02d/%03d" % (level, number) for level in range(20) for number in range(100)}
         keys |= {b"large/%05d" % number for number in range(10_000)}
+        keys |= {b"%s/%03d" % (level, number) for level in (b"first", b"last") for number in range(500)}
+        values = {b"first/000": bytes(1_000_000), b"last/499": bytes(1_000_000)}
         levels = [b"small%02d/" % level for level in range(20)]
 
         async def measure() -> list[object]:
-            session = SimpleNamespace(channel=KeyRanges(keys))
-            prefixes = [b64encode(each).decode() for each in (*levels, b"large/", b"none/")]
+            session = SimpleNamespace(channel=KeyRanges(keys, values))
+            prefixes = [b64encode(each).decode() for each in (*levels, b"large/", b"none/", b"first/", b"last/")]
             return [each async for each in measure_levels(session, {"prefixes": prefixes})]
 
         sizes = self.successResultOf(Deferred.fromCoroutine(measure()))
-        expected = [(each, 100, 1100, True) for each in levels]
-        expected += [(b"large/", 10_000, 110_000, False), (b"none/", 0, 0, True)]
-        self.assertEqual([(b64decode(e["name"]), e["count"], e["bytes"], e["isExact"]) for e in sizes], expected)
+        expected = [(each, 100, 1100) for each in levels]
+        expected += [(b"large/", 10_000, None), (b"none/", 0, 0), (b"first/", 500, None), (b"last/", 500, 1_004_000)]
+        self.assertEqual([(b64decode(e["name"]), e["count"], e["bytes"]) for e in sizes], expected)
 
 
 class SearchTests(SynchronousTestCase):

@@ -1,7 +1,8 @@
-"""Streams the changes of keys to the console's page as they happen."""
+"""Streams the changes of keys to the console's page as they happen, and reads those that the page has missed."""
 
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
+from heapq import nlargest
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred, TimeoutError
@@ -9,13 +10,14 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
 from twistedkv.client import methods
-from twistedkv.client.kv.history import oldest_revision
+from twistedkv.client.kv.times import known_times
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import SERVER_FAILED
-from twistedkv.console.encoding import base64_of, number_of, preview_of
+from twistedkv.console.encoding import base64_of, bytes_of, number_of, preview_of
+from twistedkv.console.history.search import SEARCH, HistorySearch, SearchTopic, StopReason
 from twistedkv.console.outages import describe_failure
-from twistedkv.console.permissions import readable_ranges
+from twistedkv.console.permissions import readable_below
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import CompactedError, FutureRevisionError, KVError
 from twistedkv.pb import rpc_pb2 as pb
@@ -23,32 +25,36 @@ from twistedkv.pb.kv_pb2 import Event
 
 _BATCH_S: Final = 0.2  # The changes within this time are sent together.
 _IDLE_S: Final = 3.0  # After this time without changes, the stream checks whether the cluster can be reached.
-_MAX_BATCH: Final = 100  # A batch has at most this many changes, because nobody could read more.
+_DEFAULT_LIMIT: Final = 100  # The number of changes in an answer, unless the page asks for another one.
+_MAX_LIMIT: Final = 500
 _MAX_MISSED: Final = 1000  # A stream is resumed only if it has missed at most this many revisions.
 _PROGRESS_PAUSE_S: Final = 0.05  # The pause between progress requests, which etcd ignores while a watch catches up.
 _PROGRESS_REQUESTS: Final = 20  # After this many progress requests for one batch, the batch is sent anyway.
 
+Position = tuple[int, bytes]  # The revision and the key of a change.
+Change = dict[str, object]
+
 
 async def watch_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
-    """Yield the changes of all keys that the user may read, in order and in batches.
+    """Yield the changes of the keys that the user may read, in batches, ordered by revision and name.
 
     A batch has its ``revision``, the latest ``changes``, the number of earlier changes that were ``skipped``, and the
-    ``skippedLeases`` of the keys that those created. The first batch may be empty: changes after its revision will
-    follow. While the cluster cannot be reached, a line with ``problem`` says why.
+    ``skippedLeases`` of the keys that those created. All changes after the revision of an empty batch will follow. The
+    first batch is empty. While the cluster cannot be reached, a line with ``problem`` says why.
 
     Args:
-        parameters: ``earlier`` to begin that many revisions ago; ``after`` to continue after a revision, unless too
-            many have followed. Without either, the changes begin now.
+        parameters: the ``prefix`` of the keys; the ``limit`` for the changes in a batch; ``after`` to continue after a
+            revision, unless too many have followed. Otherwise, the changes begin now.
     """
-    after, earlier = number_of(parameters, "after", 0), number_of(parameters, "earlier", 0)
-    batch = _Batch()
-    ranges = await readable_ranges(session)
-    if after and await _can_resume(session.channel, ranges[0][0], after):
-        yield {"revision": str(after), "skipped": 0, "changes": []}
-        start = after + 1
-    else:
-        start = await _start(session.channel, ranges[0], earlier)
-    requests = [pb.WatchCreateRequest(key=key, range_end=end, start_revision=start) for key, end in ranges]
+    after, batch = number_of(parameters, "after", 0), _Batch(_limit_of(parameters))
+    ranges = await readable_below(session, bytes_of(parameters, "prefix", ""))
+    after = await _starting_point(session.channel, ranges[0][0], after)
+    yield {"revision": str(after), "skipped": 0, "changes": []}
+    # Progress notices let a watch of keys that rarely change continue after a compaction.
+    requests = [
+        pb.WatchCreateRequest(key=key, range_end=end, start_revision=after + 1, progress_notify=True)
+        for key, end in ranges
+    ]
     watchers = [Watcher(session.channel, request) for request in requests]
     for watcher in watchers:
         Deferred.fromCoroutine(_collect(watcher, batch)).addErrback(lambda failure: batch.fail(failure.value))
@@ -68,28 +74,77 @@ async def watch_changes(session: ConsoleSession, parameters: Mapping[str, Any]) 
             watcher.cancel()
 
 
-async def _start(channel: Channel, keys: tuple[bytes, bytes], earlier: int) -> int:
-    """The start revision of a watch that includes up to ``earlier`` past revisions; 0 to start now."""
-    if not earlier:
-        return 0
-    key, end = keys
-    request = pb.RangeRequest(key=key, keys_only=True)  # Read only one key, because etcd visits all keys of a range.
-    now = (await channel.unary(methods.RANGE, request)).header.revision
-    request.revision = max(now - earlier, 1)
-    try:
-        await channel.unary(methods.RANGE, request)
-    except CompactedError:
-        return min(await oldest_revision(channel, key, end), now) + 1
-    return request.revision + 1
+async def read_past_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
+    """The latest ``changes`` in a part of the history, newest first, in the order of :func:`watch_changes`.
+
+    If the part may have older changes, ``rest`` has the ``revision`` and ``name`` with which to ask for them, and
+    ``isCompacted`` says whether they are lost.
+
+    Args:
+        parameters: ``prefix`` and ``limit``. The part begins ``after`` a revision, and ends before the change of the
+            key ``name`` in ``revision``; with an empty name, before that revision.
+    """
+    after, limit = number_of(parameters, "after"), _limit_of(parameters)
+    revision, name = number_of(parameters, "revision"), bytes_of(parameters, "name")
+    newest = _NewestChanges(limit + 1)  # One more shows whether there is a rest.
+    topic = SearchTopic(
+        summary=lambda *_: newest, kept=limit + 1, selects=lambda event: _position_of(event) < (revision, name)
+    )
+    ranges = await readable_below(session, bytes_of(parameters, "prefix", ""))
+    search = HistorySearch(session.channel, ranges, topic, SEARCH)
+    await search.begin(after=after, before=revision + 1 if name else revision)
+    found: list[tuple[Position, Change]] = []
+    async with aclosing(search.windows()) as windows:
+        async for _ in windows:
+            found = newest.since(search.oldest)
+            if len(found) > limit:
+                break
+    rest: Position | None = None
+    if len(found) > limit:
+        found.pop()
+        rest, _ = found[-1]
+    elif search.end is not StopReason.COMPLETE:
+        rest = min((search.oldest, b""), (revision, name))
+    times = await known_times(session.channel, {changed for (changed, _), _ in found})
+    for (changed, _), change in found:
+        change["time"] = times[changed].timestamp() if changed in times else 0
+    return {
+        "changes": [change for _, change in found],
+        "rest": rest and {"revision": str(rest[0]), "name": base64_of(rest[1])},
+        "isCompacted": search.end is StopReason.COMPACTED and rest == (search.oldest, b""),
+    }
 
 
-async def _can_resume(channel: Channel, key: bytes, after: int) -> bool:
-    """Whether the server still has the changes after a revision, and they are few enough to read them all."""
+class _NewestChanges:
+    """The newest of the changes that it gets, in any order."""
+
+    def __init__(self, kept: int) -> None:
+        self._kept = kept
+        self._changes: dict[Position, Change] = {}
+
+    def add(self, event: Event) -> None:
+        self._changes[_position_of(event)] = _change_of(event)
+        if len(self._changes) > 2 * self._kept:
+            self._changes = dict(self.since(0))
+
+    def since(self, revision: int) -> list[tuple[Position, Change]]:
+        """Those from a revision on, newest first."""
+        return [item for item in nlargest(self._kept, self._changes.items()) if item[0] >= (revision, b"")]
+
+
+def _limit_of(parameters: Mapping[str, Any]) -> int:
+    return max(min(number_of(parameters, "limit", _DEFAULT_LIMIT), _MAX_LIMIT), 1)
+
+
+async def _starting_point(channel: Channel, key: bytes, after: int) -> int:
+    """``after`` if the server still has the changes after it, and they are few; otherwise, the current revision."""
+    # Read only one key, because etcd visits all keys of a range.
+    request = pb.RangeRequest(key=key, keys_only=True, revision=after)
     try:
-        response = await channel.unary(methods.RANGE, pb.RangeRequest(key=key, keys_only=True, revision=after))
+        now = (await channel.unary(methods.RANGE, request)).header.revision
     except CompactedError, FutureRevisionError:  # After a restore, the revision can be in the future.
-        return False
-    return response.header.revision - after <= _MAX_MISSED
+        return await _starting_point(channel, key, 0)
+    return after if after > 0 and now - after <= _MAX_MISSED else now
 
 
 async def _wait_for_all(watchers: Sequence[Watcher], revision: int, clock: IReactorTime) -> None:
@@ -116,7 +171,8 @@ async def _problem(channel: Channel) -> str:
 class _Batch:
     """The changes that were not yet sent to the page."""
 
-    def __init__(self) -> None:
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
         self._events: list[Event] = []
         self._skipped = 0
         self._skipped_leases: set[int] = set()
@@ -133,8 +189,8 @@ class _Batch:
         else:
             for event in events:
                 (self._events if event.kv.mod_revision <= self._revision else self._later).append(event)
-        self._events.sort(key=lambda event: event.kv.mod_revision)
-        excess = len(self._events) - _MAX_BATCH
+        self._events.sort(key=_position_of)
+        excess = len(self._events) - self._limit
         if excess > 0:
             self._skipped_leases |= {event.kv.lease for event in self._events[:excess] if event.kv.version == 1}
             del self._events[:excess]
@@ -188,11 +244,15 @@ async def _collect(watcher: Watcher, batch: _Batch) -> None:
     async for response in watcher:
         if response.canceled:
             raise cancel_error(response)
-        if response.events or response.created:
+        if not response.created:
             batch.add(response.header.revision, response.events)
 
 
-def _change_of(event: Event) -> object:
+def _position_of(event: Event) -> Position:
+    return event.kv.mod_revision, event.kv.key
+
+
+def _change_of(event: Event) -> Change:
     pair = event.kv
     return {
         "name": base64_of(pair.key),

@@ -18,8 +18,7 @@ from twistedkv.client import methods
 from twistedkv.client.kv.times import NoTimesError, ask_times, times_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.encoding import base64_of, bytes_list_of, bytes_of, number_of, numbers_of, preview_of
-from twistedkv.console.history.search import within
-from twistedkv.console.permissions import readable_ranges
+from twistedkv.console.permissions import readable_ranges, within
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import CompactedError, LeaseNotFoundError, PermissionDeniedError
 from twistedkv.keyspace.consulkeys import LOCKS, SESSIONS

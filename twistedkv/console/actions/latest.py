@@ -36,9 +36,8 @@ from twistedkv.console.history.search import (
     SearchTopic,
     StopReason,
     slices_of,
-    within,
 )
-from twistedkv.console.permissions import readable_ranges
+from twistedkv.console.permissions import readable_ranges, within
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range

@@ -7,7 +7,7 @@ from typing import Any, Final
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.encoding import base64_of, bytes_list_of, bytes_of, parameter_of
-from twistedkv.console.permissions import ALL_KEYS, readable_ranges, split_into_prefixes
+from twistedkv.console.permissions import readable_below, split_into_prefixes
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_end, prefix_range
@@ -22,26 +22,27 @@ _STEPS: Final = (2, 16)  # _range_ends() adds these steps to a character of the 
 _NEAR_CHARACTERS: Final = 3
 # One request measures this many levels, because it costs the server less than several requests.
 _MEASURED_AT_ONCE: Final = 10
-_FIRST_SAMPLE: Final = 10  # The values of this many keys are read first to estimate the size of a level.
-_SAMPLE_BYTES: Final = 16384
-_MAX_SAMPLE: Final = 1000
+_FIRST_MEASURED: Final = 10  # The values of this many keys are read first, to see whether a level is small.
+_SMALL_BYTES: Final = 65536  # The size of a level is only measured if it seems to be within these two limits.
+_SMALL_KEYS: Final = 1000
 
 
 async def open_level(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """List the keys and levels directly below a prefix, at ``revision``.
 
-    A user who may not read all keys gets the prefixes and keys with permissions at the top, and ``isRestricted``.
+    A user who may read only some keys below the prefix gets the prefixes and keys with permissions, and
+    ``isRestricted``.
 
     Args:
         parameters: ``prefix``; ``after`` to continue after an entry; ``flat`` to list all keys instead.
     """
     prefix, after = bytes_of(parameters, "prefix", ""), bytes_of(parameters, "after", "")
     flat = parameter_of(parameters, "flat", bool, default=False)
-    if not prefix and (readable := await readable_ranges(session)) != [ALL_KEYS]:
+    start, end = prefix_range(prefix)
+    if not after and (readable := await readable_below(session, prefix)) != [(start, end)]:
         parts = await _readable_parts(session.channel, readable)
         listed = [{"name": base64_of(key), "isLevel": bool(end)} for key, end in parts]
         return {"entries": listed, "more": False, "isRestricted": True}
-    start, end = prefix_range(prefix)
     if flat:
         start = after + b"\0" if after else start
         request = pb.RangeRequest(key=start, range_end=end, limit=PAGE_ENTRIES, keys_only=True)
@@ -122,47 +123,33 @@ def _range_ends(entry: bytes, prefix_bytes: int) -> Iterator[bytes]:
 
 
 async def measure_levels(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
-    """Yield the number of keys below each of ``prefixes``, and their size in bytes, estimated if there are many."""
-    samples = [_Sample(prefix) for prefix in bytes_list_of(parameters, "prefixes")]
-    for measured in batched(samples, _MEASURED_AT_ONCE):
-        while reading := [sample for sample in measured if sample.limit > 0]:
-            operations = [pb.RequestOp(request_range=sample.next_request()) for sample in reading]
-            response = await session.channel.unary(methods.TXN, pb.TxnRequest(success=operations))
-            for sample, answer in zip(reading, response.responses, strict=True):
-                sample.add(answer.response_range)
-        for sample in measured:
-            yield sample.result()
+    """Yield the ``count`` of the keys below each of ``prefixes``, and their ``bytes``.
 
-
-class _Sample:
-    """The first keys of a level, from which its size is estimated.
-
-    Attributes:
-        limit: how many keys to read next.
+    A size is only known after all values were read, so it is None for a large level.
     """
+    for prefixes in batched(bytes_list_of(parameters, "prefixes"), _MEASURED_AT_ONCE):
+        read = await _first_keys(session.channel, prefixes, _FIRST_MEASURED)
+        small = [prefix for prefix, response in read.items() if response.more and _seems_small(response)]
+        if small:
+            read |= await _first_keys(session.channel, small, _SMALL_KEYS)
+        for prefix, response in read.items():
+            size = None if response.more else _bytes_in(response)
+            yield {"name": base64_of(prefix), "count": response.count, "bytes": size}
 
-    def __init__(self, prefix: bytes) -> None:
-        self._prefix = prefix
-        self._start, self._end = prefix_range(prefix)
-        self._keys = self._bytes = self._count = 0
-        self.limit = _FIRST_SAMPLE
 
-    def next_request(self) -> pb.RangeRequest:
-        return pb.RangeRequest(key=self._start, range_end=self._end, limit=self.limit, serializable=True)
+async def _first_keys(channel: Channel, prefixes: Sequence[bytes], limit: int) -> dict[bytes, pb.RangeResponse]:
+    requests = [pb.RangeRequest(key=start, range_end=end, limit=limit) for start, end in map(prefix_range, prefixes)]
+    operations = [pb.RequestOp(request_range=request) for request in requests]
+    response = await channel.unary(methods.TXN, pb.TxnRequest(success=operations))
+    return {prefix: answer.response_range for prefix, answer in zip(prefixes, response.responses, strict=True)}
 
-    def add(self, response: pb.RangeResponse) -> None:
-        self._count = self._keys + response.count
-        self._keys += len(response.kvs)
-        self._bytes += sum(len(pair.key) + len(pair.value) for pair in response.kvs)
-        self.limit = 0
-        if self._keys < self._count and response.kvs:
-            self._start = response.kvs[-1].key + b"\0"
-            self.limit = min(_MAX_SAMPLE, _SAMPLE_BYTES * self._keys // (self._bytes + 1)) - self._keys
 
-    def result(self) -> object:
-        is_exact = self._keys >= self._count
-        total = self._bytes if is_exact else self._bytes * self._count // self._keys
-        return {"name": base64_of(self._prefix), "count": self._count, "bytes": total, "isExact": is_exact}
+def _seems_small(first: pb.RangeResponse) -> bool:
+    return first.count <= _SMALL_KEYS and _bytes_in(first) * first.count <= _SMALL_BYTES * len(first.kvs)
+
+
+def _bytes_in(response: pb.RangeResponse) -> int:
+    return sum(len(pair.key) + len(pair.value) for pair in response.kvs)
 
 
 async def key_entries(channel: Channel, pairs: Sequence[KeyValue]) -> dict[bytes, dict[str, object]]:

@@ -6,6 +6,7 @@ No server can search, so everything is read: in small requests with pauses, and 
 from bisect import bisect_left
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import aclosing
+from itertools import batched
 from typing import Any, Final
 
 from twisted.internet.task import deferLater
@@ -15,7 +16,7 @@ from twistedkv.client.kv.rangereader import exceeds_memory
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.actions.levels import PAGE_ENTRIES, key_entries
 from twistedkv.console.actions.textmatch import excerpt_of, matches, words_of
-from twistedkv.console.encoding import base64_of, bytes_of
+from twistedkv.console.encoding import base64_of, bytes_list_of, bytes_of
 from twistedkv.console.history.deletions import common_prefix, folder_of
 from twistedkv.console.permissions import readable_ranges
 from twistedkv.console.sessions import ConsoleSession
@@ -32,6 +33,7 @@ _MAX_KEYS: Final = 20_000
 _FIRST_VALUES: Final = 4  # A request asks for this many values while their size is unknown.
 MAX_VALUES: Final = 256  # A request asks for at most this many values, because any of them may turn out to be large.
 PAGE_BYTES: Final = 512 << 10
+_CHECKED_AT_ONCE: Final = 16  # The number of single keys in a request.
 
 # A page consists of some keys, and the number of keys that follow in their range.
 Page = tuple[Sequence[KeyValue], int]
@@ -74,6 +76,17 @@ async def search_keys(session: ConsoleSession, parameters: Mapping[str, Any]) ->
                     yield _line(entries, matching[-1].key, 0) | {"more": True}
                     return
                 yield _line(entries, pairs[-1].key, left + sum(counts[at:]))
+
+
+async def find_matching_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
+    """The entries that :func:`search_keys` would find for ``words`` among the keys with these ``names``."""
+    words, entries = words_of(bytes_of(parameters, "words")), []
+    for names in batched(bytes_list_of(parameters, "names"), _CHECKED_AT_ONCE):
+        operations = [pb.RequestOp(request_range=pb.RangeRequest(key=name)) for name in names]
+        response = await session.channel.unary(methods.TXN, pb.TxnRequest(success=operations))
+        pairs = [pair for answer in response.responses for pair in answer.response_range.kvs]
+        entries += [_entry(pair, words) for pair in pairs if matches(words, pair.key, pair.value)]
+    return entries
 
 
 async def _names(channel: Channel, start: bytes, end: bytes, longest_s: float) -> AsyncGenerator[Page]:

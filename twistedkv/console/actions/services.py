@@ -23,8 +23,8 @@ from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.actions.latest import Answer, last_of, search_limits_for
 from twistedkv.console.encoding import base64_of, number_of, parameter_of
-from twistedkv.console.history.search import SEARCH, HistorySearch, KeyRange, SearchLimits, SearchTopic, within
-from twistedkv.console.permissions import readable_ranges, split_into_prefixes
+from twistedkv.console.history.search import SEARCH, HistorySearch, KeyRange, SearchLimits, SearchTopic
+from twistedkv.console.permissions import readable_ranges, split_into_prefixes, within
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, PermissionDeniedError, RPCError
 from twistedkv.pb.kv_pb2 import Event, KeyValue

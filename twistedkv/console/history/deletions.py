@@ -19,7 +19,8 @@ from twistedkv.client import methods
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.txn import split_into_txns
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.history.search import PAUSE_S, SLICE, KeyRange, SearchTopic, slices_of, within
+from twistedkv.console.history.search import PAUSE_S, SLICE, KeyRange, SearchTopic, slices_of
+from twistedkv.console.permissions import within
 from twistedkv.errors import CompactedError
 from twistedkv.keyspace.comparing import MAX_TXN_OPS, REPEATABLE_TXN, side_by_side
 from twistedkv.keyspace.plans.kinds import missing_in

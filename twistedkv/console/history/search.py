@@ -22,7 +22,6 @@ from twistedkv.client.kv.times import NoTimesError, known_times, times_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import CompactedError
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.keys import FROM_KEY, prefix_range
 from twistedkv.pb.kv_pb2 import Event
 
 FIRST_CHANGE: Final = 2  # Revision 1 is the empty store.
@@ -276,15 +275,3 @@ async def slices_of[T](items: Sequence[T], clock: IReactorTime) -> AsyncGenerato
         if start:
             await deferLater(clock, PAUSE_S)
         yield items[start : start + SLICE]
-
-
-def within(ranges: Sequence[KeyRange], prefix: bytes) -> list[KeyRange]:
-    """The parts of ranges that are below a prefix. A single key has no end."""
-    lowest, last = prefix_range(prefix)
-    found = []
-    for key, range_end in ranges:
-        start = max(key, lowest)
-        end = min((end for end in (range_end or key + b"\0", last) if end != FROM_KEY), default=FROM_KEY)
-        if start < end or end == FROM_KEY:
-            found.append((start, end if range_end else b""))
-    return found

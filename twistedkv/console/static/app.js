@@ -1,16 +1,21 @@
 // The frame of the page: tabs, the current view, colours, and help for the keyboard.
 import { render } from "preact";
-import { useEffect, useLayoutEffect, useState } from "preact/hooks";
+import { useEffect, useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
 import { HealthBadge } from "./cluster/health.js";
 import { JobNotices, showMadeChanges } from "./plans/undo.js";
 import { ask } from "./server/api.js";
 import { messageOf, NO_RESPONSE } from "./server/request.js";
 import { setSession } from "./server/session.js";
 import { useAnswer } from "./shared/answers.js";
-import { inform } from "./shared/dialogs.js";
+import { confirm, inform } from "./shared/dialogs.js";
 import { html } from "./shared/html.js";
 import { icon } from "./shared/icons.js";
+import { usePolling } from "./shared/polling.js";
 import { listShortcuts, useShortcut } from "./shared/shortcuts.js";
+
+const AGES_S = 5; // how often the page is drawn again, so that texts such as "5 min ago" stay true
+const V2_CHECK_S = 10;
+const SIGN_OUT_MS = 5000;
 
 // A view's module exports `View`, which gets `path`: what follows the view's name in the address.
 const VIEWS = [
@@ -60,8 +65,14 @@ function showHelp() {
 }
 
 async function signOut() {
-  await ask("logout", {});
-  location.reload();
+  const act = () => ask("logout", {}, AbortSignal.timeout(SIGN_OUT_MS)).then(() => location.reload());
+  try {
+    await act();
+  } catch (error) {
+    const content = html`<p class="error">${messageOf(error)}</p>
+      <p>Anyone who uses this browser can continue your session.</p>`;
+    confirm({ title: "You are still signed in", content, action: "Sign out", act });
+  }
 }
 
 /**
@@ -74,12 +85,31 @@ function headerButton(name, label, act, text) {
   </button>`;
 }
 
-/** Replaces a view whose files cannot be loaded. Browsers may not request those again until the page is reloaded. */
-function Unavailable() {
+/** Replaces a view that has failed. Browsers may not request its files again until the page is reloaded. */
+function Unavailable({ reason = NO_RESPONSE }) {
   return html`<div class="card">
-    <p class="error" role="alert">${NO_RESPONSE}</p>
+    <p class="error" role="alert">${reason}</p>
     <button onClick=${() => location.reload()}>Reload the page</button>
   </div>`;
+}
+
+/** Keeps the frame usable if a view cannot be drawn. @param {{children: Markup}} properties */
+function ErrorBoundary({ children }) {
+  const [error, reset] = useErrorBoundary((failure) => reportError(failure));
+  useEffect(() => {
+    if (error) reset();
+  }, [location.hash]);
+  return error ? html`<${Unavailable} reason="This page cannot be shown: ${messageOf(error)}" />` : children;
+}
+
+/** Whether the cluster has had v2 keys since the page was loaded. */
+function useV2Keys() {
+  const [hasKeys, setHasKeys] = useState(false);
+  usePolling(
+    async (signal) => hasKeys || setHasKeys(await ask("has-v2-keys", {}, signal).catch(() => false)),
+    V2_CHECK_S,
+  );
+  return hasKeys;
 }
 
 /** @param {{session: server.Session}} properties */
@@ -88,7 +118,9 @@ function App({ session }) {
   const { name } = view;
   const load = async () => ({ name, View: (await view.load().catch(() => null))?.View ?? Unavailable });
   const [loaded] = useAnswer(load, [name]);
-  const [hasV2Keys] = useAnswer(() => ask("has-v2-keys", {}), []);
+  const hasV2Keys = useV2Keys();
+  const [, setTime] = useState(0);
+  usePolling(async () => setTime(Date.now()), AGES_S);
   const switchTheme = useTheme();
   const [lastPaths] = useState(/** @type {Record<string, string>} */ ({})); // by the name of the view
   lastPaths[name] = path;
@@ -118,7 +150,7 @@ function App({ session }) {
     </header>
     <main>
       <h1 class="visually-hidden">${view.title}</h1>
-      ${loaded?.name === name && html`<${loaded.View} path=${path} />`}
+      <${ErrorBoundary}>${loaded?.name === name && html`<${loaded.View} path=${path} />`}<//>
     </main>
     <div id="notices" role="status" aria-atomic="false">
       <div id="brief-notices"></div>

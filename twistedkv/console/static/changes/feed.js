@@ -1,4 +1,4 @@
-// One watch of the whole cluster for all views that show changes.
+// Watches of the cluster's keys, and the one watch of all keys that keeps the views current.
 import { useEffect, useState } from "preact/hooks";
 import { follow } from "../server/api.js";
 import { Code, hasCode, messageOf } from "../server/request.js";
@@ -8,21 +8,50 @@ const REFUSED_PAUSE_MS = 30_000; // after a refusal, which lasts until somebody 
 
 /** @typedef {server.Batch & {isFirst: boolean}} Batch `isFirst`: changes before the batch may have been missed */
 
-/** @type {Map<(batch: Batch) => void, boolean>} whether each listener needs the changes while the tab is hidden */
-const listeners = new Map();
+/** @type {Set<(batch: Batch) => void>} */
+const listeners = new Set();
 /** @type {AbortController | null} */
 let running = null;
 let seen = ""; // the revision up to which all changes were seen
 let problem = "";
 
 /**
+ * Watch keys until `signal` is aborted, and connect again whenever the stream ends.
+ * @param {() => server.Streams["changes"][0]} parameters of each stream
+ * @param {(batch: server.Batch, isFirst: boolean) => void} take `isFirst`: a stream begins with this batch
+ * @param {(problem: string) => void} report why changes cannot be seen at the moment; empty if they can
+ * @param {AbortSignal} signal
+ */
+export async function watchChanges(parameters, take, report, signal) {
+  while (!signal.aborted) {
+    let pause = PAUSE_MS;
+    try {
+      let isFirst = true;
+      for await (const line of follow("changes", parameters(), signal)) {
+        report("problem" in line ? line.problem : "");
+        if ("problem" in line) continue;
+        take(line, isFirst);
+        isFirst = false;
+      }
+    } catch (error) {
+      if (signal.aborted) return;
+      report(messageOf(error));
+      if (hasCode(error, Code.PERMISSION_DENIED)) pause = REFUSED_PAUSE_MS;
+    }
+    await new Promise((resolve) => setTimeout(resolve, pause));
+  }
+}
+
+/** The last revision of a batch. Its `revision` may include later changes. @param {server.Batch} batch */
+export const endOf = (batch) => batch.changes.at(-1)?.revision ?? batch.revision;
+
+/**
  * Call `listener` with each batch of changes.
  * @param {(batch: Batch) => void} listener
- * @param {boolean} [whileHidden] also while the tab is hidden
  * @returns {() => void} ends the subscription
  */
-export function subscribe(listener, whileHidden = false) {
-  listeners.set(listener, whileHidden);
+export function subscribe(listener) {
+  listeners.add(listener);
   update();
   return () => {
     listeners.delete(listener);
@@ -32,59 +61,32 @@ export function subscribe(listener, whileHidden = false) {
 
 /** Start or stop the watch. Without TLS, all tabs of a browser share six connections to a server. */
 function update() {
-  if ([...listeners.values()].some((whileHidden) => whileHidden || !document.hidden)) {
-    running ??= run();
-  } else {
+  if (!listeners.size || document.hidden) {
     running?.abort();
     running = null;
     if (!listeners.size) seen = "";
+  } else if (!running) {
+    running = new AbortController();
+    watchChanges(() => (seen ? { after: seen } : {}), publish, report, running.signal);
   }
 }
 
 document.addEventListener("visibilitychange", update);
 
-/** @param {Batch} batch */
-function publish(batch) {
-  for (const listener of [...listeners.keys()]) listener(batch);
+/** @param {server.Batch} batch @param {boolean} isFirst */
+function publish(batch, isFirst) {
+  const news = { ...batch, isFirst: isFirst && batch.revision !== seen };
+  seen = endOf(batch);
+  for (const listener of [...listeners]) listener(news);
 }
 
-function run() {
-  const controller = new AbortController();
-  const { signal } = controller;
-  /** @param {string} text */
-  const report = (text) => {
-    if (text !== problem) {
-      problem = text;
-      dispatchEvent(new Event("feed"));
-    }
-  };
-  (async () => {
-    while (!signal.aborted) {
-      let pause = PAUSE_MS;
-      try {
-        let isFirst = true;
-        for await (const batch of follow("changes", seen ? { after: seen } : {}, signal)) {
-          if ("problem" in batch) {
-            report(batch.problem);
-            // When the cluster is back, the views read again what they could not read in the meantime.
-            if (!batch.problem) publish({ revision: "", changes: [], skipped: 0, isFirst: true });
-            continue;
-          }
-          report("");
-          publish({ ...batch, isFirst: isFirst && batch.revision !== seen });
-          if (isFirst) seen = batch.revision;
-          seen = batch.changes.at(-1)?.revision ?? seen; // the batch's revision may include changes that will follow
-          isFirst = false;
-        }
-      } catch (error) {
-        if (signal.aborted) return;
-        report(messageOf(error));
-        if (hasCode(error, Code.PERMISSION_DENIED)) pause = REFUSED_PAUSE_MS;
-      }
-      await new Promise((resolve) => setTimeout(resolve, pause));
-    }
-  })();
-  return controller;
+/** @param {string} text */
+function report(text) {
+  if (text === problem) return;
+  problem = text;
+  dispatchEvent(new Event("feed"));
+  // When the cluster is back, the views read again what they could not read in the meantime.
+  if (!text) for (const listener of [...listeners]) listener({ revision: "", changes: [], skipped: 0, isFirst: true });
 }
 
 /** Why changes cannot be seen at the moment; empty if they can. */

@@ -8,8 +8,8 @@ import { Slider } from "../folder/time.js";
 import { exportFolder, importFile } from "../folder/transfer.js";
 import { ask, call, follow } from "../server/api.js";
 import { Code, hasCode, isAborted, messageOf } from "../server/request.js";
-import { useAnswer } from "../shared/answers.js";
-import { fromText, keyLabel, prefixEnd, typedKey } from "../shared/bytes.js";
+import { useAnswer, useSettled } from "../shared/answers.js";
+import { addressOf, fromText, keyLabel, prefixEnd, typedKey } from "../shared/bytes.js";
 import { html, withValue } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
 import { countLabel, sizeLabel } from "../shared/labels.js";
@@ -23,19 +23,8 @@ import { levelOf } from "./tree.js";
 loadStyles("folder/style.css");
 
 const SUGGESTED = 6; // folders to compare with
-const SETTLE_MS = 150; // without typing or sliding, before the table is read
 const REFRESH_MS = 2000; // between two measurements, while keys change
 const REFUSED = "You do not have permission to read all of these keys. Open one of your folders instead.";
-
-/** A value as it was when it last stayed the same for a moment. @template T @param {T} value */
-function useSettled(value) {
-  const [settled, setSettled] = useState(value);
-  useEffect(() => {
-    const waiting = setTimeout(() => setSettled(value), SETTLE_MS);
-    return () => clearTimeout(waiting);
-  }, [value]);
-  return settled;
-}
 
 /** @param {string} name */
 function useSize(name) {
@@ -57,8 +46,8 @@ function useSize(name) {
     };
     measure();
     const end = subscribe((batch) => {
-      const isConcerned = batch.isFirst || batch.changes.some((change) => atob(change.name).startsWith(atob(name)));
-      if (isConcerned) waiting ||= setTimeout(measure, REFRESH_MS);
+      const isBelow = batch.changes.some((change) => atob(change.name).startsWith(atob(name)));
+      if (isBelow || batch.isFirst || batch.skipped) waiting ||= setTimeout(measure, REFRESH_MS);
     });
     return () => {
       request.abort();
@@ -82,7 +71,7 @@ export function LevelDetail({ name, rights, start }) {
   const [filter, past, otherLabel] = [fromText(useSettled(typed)), useSettled(revision), useSettled(other)];
   const otherPrefix = otherLabel ? typedKey(otherLabel.endsWith("/") ? otherLabel : `${otherLabel}/`) : name;
   const count = name ? (size?.count ?? 0) : 0; // all keys cannot be copied or deleted
-  const bytes = size && `${size.isExact ? "" : "about "}${sizeLabel(size.bytes)}`;
+  const bytes = typeof size?.bytes === "number" ? `, ${sizeLabel(size.bytes)}` : "";
   const mayCopy = count > 0 && rights.mayChangeSome();
   const mayAdd = rights.mayChangeSome(name);
   const mayRemove = count > 0 && rights.mayChange(name, prefixEnd(name));
@@ -92,7 +81,7 @@ export function LevelDetail({ name, rights, start }) {
     setOther(chosen === "compare" && other === null ? "" : null);
     setPanel(chosen === panel ? "" : chosen);
   };
-  const watch = () => location.assign(`#/changes/${encodeURIComponent(keyLabel(name))}`);
+  const watch = () => location.assign(addressOf(name, "changes"));
   /** @type {(import("../shared/menu.js").MenuItem | false)[]} */
   const rarer = [
     { label: "Watch changes", icon: "pulse", act: watch },
@@ -116,7 +105,7 @@ export function LevelDetail({ name, rights, start }) {
   return html`
     <div class="folder-heading">
       ${heading}
-      <span class="muted">${size && `${countLabel(size.count, "key")}, ${bytes}`}</span>
+      <span class="muted">${size && `${countLabel(size.count, "key")}${bytes}`}</span>
     </div>
     ${error && !size && html`<p class="error" role="alert">${messageOf(error)}</p>`}
     <div class="toolbar tools">

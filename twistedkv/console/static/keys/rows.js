@@ -133,8 +133,8 @@ function Row({ row, isSelected, isFocusable, hasDraft, view, onSelect }) {
 /** @param {{size?: server.Size}} properties */
 function Size({ size }) {
   if (!size) return null;
-  const bytes = `${size.isExact ? "" : "≈ "}${sizeLabel(Math.max(0, size.bytes))}`;
-  return html`<span class="fact">${countLabel(size.count, "key")}<span class="bytes">, ${bytes}</span></span>`;
+  const bytes = size.bytes !== null && html`<span class="bytes">, ${sizeLabel(size.bytes)}</span>`;
+  return html`<span class="fact">${countLabel(size.count, "key")}${bytes}</span>`;
 }
 
 /** Counts down the time that a lease has left. @param {{lease: string}} properties */

@@ -35,6 +35,13 @@ export function SearchState({ tree, isAnywhere, setAnywhere }) {
         </button>
       </p>`
     }
+    ${
+      top?.isIncomplete &&
+      html`<p class="scope">
+        <span role="status">Keys have changed, so others may match now.</span>
+        <button onClick=${() => tree.search(false)}>Search again</button>
+      </p>`
+    }
     ${isEmpty && emptyState("search", advice)}`;
 }
 

@@ -1,12 +1,14 @@
 // The part of the key space that the user has opened. Names are byte strings here: one character for each byte.
 import { ask, follow } from "../server/api.js";
 import { messageOf } from "../server/request.js";
-import { toText } from "../shared/bytes.js";
 
 const MARK_MS = 2500; // how long a change is marked
 const DETAILS_MS = 200; // the shortest time between two updates of sizes and marks, because each draws the tree again
 const RECENT = 100; // changes that are kept for levels that are being read
-const RELOAD_MS = 5000; // after changes that were not reported one by one
+const MIN_PAUSE_MS = 300; // before what has changed is read again
+const MAX_PAUSE_MS = 10_000;
+const REST = 4; // that pause, as a multiple of the time that the last reading took
+const MAX_UNCHECKED = 1000; // changed keys that a search remembers
 
 /**
  * A line of the tree.
@@ -46,9 +48,11 @@ function entryOf(key, prefix) {
  * @property {boolean} hasMore whether the next page can be loaded
  * @property {string} error
  * @property {string} [revision] at which it was read
+ * @property {boolean} [isStale] whether it may lack changes that were not reported one by one
  * @property {boolean} [isRestricted] whether it has the prefixes and keys that the user may read, not all levels
  * @property {{read: number, of: number}} [progress] of a search that has not reached its end: the keys that were read
  * @property {boolean} [isStopped] whether that search was cancelled or has failed
+ * @property {boolean} [isIncomplete] whether keys have changed that the search has not checked
  * @property {number} [count] of all keys, if this is a search
  */
 
@@ -62,18 +66,6 @@ function entryOf(key, prefix) {
 
 /** @param {server.Entry} entry @returns {Entry} */
 const withBytes = (entry) => ({ ...entry, name: atob(entry.name) });
-
-/** @param {string} bytes */
-const lowerCase = (bytes) => (toText(btoa(bytes)) ?? bytes).toLowerCase();
-
-/** Whether a name contains each of the words. @param {string} name @param {string} words */
-function hasWords(name, words) {
-  if (!words) return true;
-  const text = lowerCase(name);
-  return lowerCase(words)
-    .split(/\s+/)
-    .every((word) => text.includes(word));
-}
 
 export class KeyTree {
   /** @param {() => void} onChange called after each change of what is shown */
@@ -89,7 +81,13 @@ export class KeyTree {
     this.searching = new AbortController();
     /** @type {server.Change[]} */
     this.recent = [];
-    this.reloading = 0;
+    this.forgotten = 0; // `recent` may lack changes up to this revision
+    /** @type {Set<string>} the levels whose size has changed, or the keys that a search has to check again */
+    this.unchecked = new Set();
+    this.isDue = false;
+    this.refreshing = 0;
+    this.restsUntil = 0;
+    this.isClosed = false;
     this.updating = 0;
   }
 
@@ -107,7 +105,10 @@ export class KeyTree {
    * @param {boolean} isFlat
    */
   async show(prefix, isFlat, words = "") {
-    if (isFlat !== this.isFlat || words !== this.words) this.levels = new Map();
+    if (isFlat !== this.isFlat || words !== this.words) {
+      this.levels = new Map();
+      this.unchecked = new Set();
+    }
     this.root = prefix;
     this.isFlat = isFlat;
     this.words = words;
@@ -122,7 +123,7 @@ export class KeyTree {
   /** Stop what is going on in the background. */
   close() {
     this.searching.abort();
-    clearTimeout(this.reloading);
+    this.isClosed = true;
   }
 
   /** Forget the levels that are closed, and the results of earlier searches. */
@@ -154,7 +155,7 @@ export class KeyTree {
     this.onChange();
   }
 
-  /** Load a level again from its beginning, or the next page of it. @param {string} prefix */
+  /** Load a level again, as far as it was loaded before, or the next page of it. @param {string} prefix */
   async load(prefix, isNextPage = false) {
     if (this.words) return this.search(isNextPage);
     const { levels } = this; // of this view: the user may choose another one meanwhile
@@ -164,12 +165,20 @@ export class KeyTree {
     if (continued) continued.hasMore = false; // or the next page could be loaded twice
     try {
       const answer = await this.read(prefix, continued?.last);
+      const known = continued ? 0 : (before?.entries.length ?? 0);
+      while (answer.more && answer.entries.length < known) {
+        const page = await this.read(prefix, answer.entries.at(-1)?.name);
+        answer.entries.push(...page.entries);
+        answer.more = page.more;
+      }
       const sizes = new Map(before?.entries.map(({ name, size }) => [name, size]));
       for (const entry of answer.entries) entry.size = sizes.get(entry.name); // until they are measured again
       const entries = continued ? [...continued.entries, ...answer.entries] : answer.entries;
       const last = answer.more ? entries.at(-1)?.name : undefined;
       const { more: hasMore, revision, isRestricted } = answer;
-      levels.set(prefix, { entries, last, hasMore, error: "", revision, isRestricted });
+      const isStale = continued?.isStale || Number(revision) < this.forgotten;
+      levels.set(prefix, { entries, last, hasMore, error: "", revision, isRestricted, isStale });
+      if (isStale) this.refreshSoon();
       // Later changes may have been reported before the answer.
       for (const change of this.recent)
         if (Number(change.revision) > Number(answer.revision)) this.applyTo(prefix, change);
@@ -216,6 +225,7 @@ export class KeyTree {
       }
       level.progress = undefined;
       if (!level.hasMore) level.last = undefined;
+      if (this.unchecked.size) this.refreshSoon();
     } catch (error) {
       if (signal.aborted) return;
       level.error = messageOf(error);
@@ -232,7 +242,7 @@ export class KeyTree {
     this.onChange();
   }
 
-  /** Find out how much is below these levels. @param {Entry[]} entries */
+  /** Find out how much is below these levels, and remove the empty ones. @param {Entry[]} entries */
   async measure(entries) {
     const byName = new Map(entries.filter((each) => each.isLevel).map((each) => [btoa(each.name), each]));
     if (!byName.size) return;
@@ -240,20 +250,34 @@ export class KeyTree {
       for await (const { name, ...size } of follow("sizes", { prefixes: [...byName.keys()] })) {
         const entry = byName.get(name);
         if (entry) entry.size = size;
+        if (!size.count) this.removeEmpty(atob(name));
         this.showDetailsSoon();
       }
     } catch {
-      // The sizes stay unknown.
+      for (const entry of byName.values()) entry.size = undefined;
+      this.showDetailsSoon();
+    }
+  }
+
+  /** A prefix with a permission stays, so that the user sees where keys may be created. @param {string} name */
+  removeEmpty(name) {
+    if (this.unchecked.has(name)) return; // a key may have been created since it was measured
+    for (const level of this.levels.values()) {
+      if (!level.isRestricted) level.entries = level.entries.filter((each) => !each.isLevel || each.name !== name);
     }
   }
 
   /** Include a batch of changes. @param {import("../changes/feed.js").Batch} batch */
-  apply(batch) {
-    this.recent = [...this.recent, ...batch.changes].slice(-RECENT);
-    for (const prefix of this.levels.keys()) for (const change of batch.changes) this.applyTo(prefix, change);
-    /** @param {Level} level */
-    const wasMissed = (level) => batch.isFirst && level.revision !== batch.revision;
-    if (batch.skipped || [...this.levels.values()].some(wasMissed)) this.reloadSoon();
+  apply({ changes, skipped, isFirst, revision }) {
+    if (isFirst) this.recent = []; // a restored backup may have undone them
+    this.recent.push(...changes);
+    const dropped = this.recent.splice(0, this.recent.length - RECENT);
+    this.forgotten = Number((skipped || isFirst ? revision : dropped.at(-1)?.revision) ?? this.forgotten);
+    for (const [prefix, level] of this.levels) {
+      level.isStale ||= skipped > 0 || (isFirst && level.revision !== revision);
+      for (const change of changes) this.applyTo(prefix, change);
+      if (level.isStale) this.refreshSoon();
+    }
     this.onChange();
   }
 
@@ -271,31 +295,21 @@ export class KeyTree {
     let at = level.entries.findIndex((each) => each.name >= name);
     if (at < 0) at = level.entries.length;
     let entry = level.entries[at];
+    if (this.words) this.checkSoon(name, level); // a change has only the beginning of its value
     if (entry?.name !== name) {
-      if (change.isDeleted || (level.last !== undefined && name > level.last)) return;
-      if (!hasWords(key, this.words)) return; // a change has only the beginning of its value
+      if (this.words || change.isDeleted || (level.last !== undefined && name > level.last)) return;
       if (level.isRestricted) {
-        this.reloadSoon(); // only the server knows to which prefix the key belongs
-        return;
+        level.isStale = true; // only the server knows to which prefix the key belongs
+        return this.refreshSoon();
       }
-      const isLevel = !this.isFlat && /[^/]\/$/.test(name.slice(prefix.length));
-      entry = { name, isLevel, size: { count: 0, bytes: 0, isExact: true } };
+      entry = { name, isLevel: !this.isFlat && /[^/]\/$/.test(name.slice(prefix.length)) };
       level.entries.splice(at, 0, entry);
     }
     entry.changed = change.revision;
     setTimeout(() => this.unmark(level, entry, change.revision), MARK_MS);
-    const { size } = entry;
-    if (!entry.isLevel) {
-      entry.lease = change.lease;
-      entry.piece = undefined; // of the old value
-      entry.isDeleted = change.isDeleted;
-    } else if (size) {
-      if (change.isNew) size.bytes += key.length + change.bytes;
-      if (change.isDeleted) size.bytes -= Math.round(size.bytes / Math.max(size.count, 1)); // the key's size is unknown
-      size.count += change.isDeleted ? -1 : Number(change.isNew);
-      size.isExact &&= change.isNew;
-      entry.isDeleted = size.count === 0;
-    }
+    if (entry.isLevel) return this.checkSoon(name, level);
+    entry.lease = change.lease;
+    entry.isDeleted = change.isDeleted;
   }
 
   /** @param {Level} level @param {Entry} entry @param {string} revision */
@@ -306,18 +320,60 @@ export class KeyTree {
     this.showDetailsSoon();
   }
 
-  /** Load what is open again: not every change was seen. */
-  reloadSoon() {
-    this.reloading ||= setTimeout(async () => {
-      this.reloading = 0;
-      if (this.words) return; // a search reads all keys, so only the user starts one
-      const { levels } = this;
-      this.forgetHidden();
-      for (const [prefix, { entries }] of [...levels]) {
-        if (levels !== this.levels) return; // the user has chosen another view
-        if (entries.length <= 200) await this.load(prefix);
-      }
-    }, RELOAD_MS);
+  /** @param {string} name @param {Level} level that contains it */
+  checkSoon(name, level) {
+    if (this.unchecked.size < MAX_UNCHECKED) this.unchecked.add(name);
+    else level.isStale = true;
+    this.refreshSoon();
+  }
+
+  /** Read what is stale or unchecked, with pauses that leave the server most of its time. */
+  refreshSoon() {
+    this.isDue = true;
+    this.refreshing ||= setTimeout(() => this.refresh(), Math.max(MIN_PAUSE_MS, this.restsUntil - performance.now()));
+  }
+
+  async refresh() {
+    if (this.isClosed) return;
+    this.isDue = false;
+    const began = performance.now();
+    await (this.words ? this.refreshFound() : this.refreshLevels());
+    this.restsUntil = performance.now() + Math.min(REST * (performance.now() - began), MAX_PAUSE_MS);
+    this.refreshing = 0;
+    if (this.isDue) this.refreshSoon();
+  }
+
+  async refreshLevels() {
+    const { levels, unchecked } = this;
+    this.unchecked = new Set();
+    this.forgetHidden();
+    const current = [...levels.values()].filter((level) => !level.isStale).flatMap((level) => level.entries);
+    await this.measure(current.filter((entry) => unchecked.has(entry.name)));
+    for (const [prefix, level] of [...levels]) {
+      if (levels !== this.levels) return; // the user has chosen another view
+      if (level.isStale) await this.load(prefix);
+    }
+  }
+
+  /** Check the keys that have changed. A whole search reads all keys, so only the user starts one. */
+  async refreshFound() {
+    const level = this.levels.get(this.root);
+    if (!level) return;
+    const wasRead = (/** @type {string} */ name) => level.last === undefined || name <= level.last;
+    const names = new Set([...this.unchecked].filter(wasRead));
+    // The search may have read the other keys before they changed, but not have reported them yet.
+    this.unchecked = new Set([...this.unchecked].filter((name) => level.progress && !wasRead(name)));
+    if (level.isStale) for (const { name } of level.entries) names.add(name);
+    level.isIncomplete ||= level.isStale;
+    level.isStale = false;
+    try {
+      const found = await ask("matching-keys", { words: btoa(this.words), names: [...names].map(btoa) });
+      const entries = [...level.entries.filter((each) => !names.has(each.name)), ...found.map(withBytes)];
+      level.entries = entries.sort((one, other) => (one.name < other.name ? -1 : 1));
+    } catch {
+      level.isIncomplete = true;
+    }
+    this.onChange();
   }
 
   /** What is on the screen, from top to bottom: entries, errors, and where more can be loaded. */

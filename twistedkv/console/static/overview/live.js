@@ -6,12 +6,9 @@ import { messageOf } from "../server/request.js";
 import { addressOf } from "../shared/bytes.js";
 import { html } from "../shared/html.js";
 import { clockLabel, timeLabel } from "../shared/labels.js";
-import { usePolling } from "../shared/polling.js";
 
 const MIN_PAUSE_MS = 500;
 const MAX_PAUSE_MS = 30_000;
-
-const AGES_S = 10; // how often texts such as "5 min ago" are renewed
 
 /**
  * The answer of `read`, which is called again after keys have changed.
@@ -22,7 +19,6 @@ const AGES_S = 10; // how often texts such as "5 min ago" are renewed
  */
 export function useLive(read, { prefixes = [""], rest = 2 } = {}) {
   const [answer, setAnswer] = useState({ value: /** @type {T | undefined} */ (undefined), error: "" });
-  usePolling(async () => setAnswer((before) => ({ ...before })), AGES_S);
   useEffect(() => {
     const request = new AbortController();
     /** @type {T | undefined} */

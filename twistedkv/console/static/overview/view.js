@@ -21,7 +21,7 @@ const ALL_KEYS = "#/keys/%";
 const BADGES = { created: "good", changed: "", deleted: "danger" };
 
 /**
- * The largest levels at the top, or in the only level there, such as Kubernetes' /registry/.
+ * The levels with the most keys at the top, or in the only level there, such as Kubernetes' /registry/.
  * @param {AbortSignal} signal
  */
 async function readLargest(signal) {
@@ -43,7 +43,7 @@ async function readLargest(signal) {
   const prefixes = levels.length || !prefix ? levels : [prefix];
   const sizes = [];
   if (prefixes.length) for await (const size of follow("sizes", { prefixes }, signal)) sizes.push(size);
-  sizes.sort((one, other) => other.bytes - one.bytes || other.count - one.count);
+  sizes.sort((one, other) => other.count - one.count || (other.bytes ?? 0) - (one.bytes ?? 0));
   return { sizes: sizes.slice(0, BARS), among: more && levels.length ? entries.length : 0 };
 }
 
@@ -55,13 +55,13 @@ function Largest() {
   if (!answer) return unknown(error);
   const { sizes, among } = answer;
   if (!sizes.length) return emptyState("folder", "Names with a slash, such as config/web/port, form folders.");
-  const bars = sizes.map(({ name, count, bytes, isExact }) => {
+  const bars = sizes.map(({ name, count, bytes }) => {
     const address = atob(name).endsWith("/") ? addressOf(name) : undefined; // a permission may be for any prefix
     return html`<li key=${name}>
       <a href=${address}>
         <span class="label">${keyLabel(name)}</span>${" "}
-        <span class="muted">${countLabel(count, "key")} · ${isExact ? "" : "≈ "}${sizeLabel(bytes)}</span>
-        <span class="bar" style=${{ width: `${(100 * bytes) / (sizes[0].bytes || 1)}%` }}></span>
+        <span class="muted">${countLabel(count, "key")}${bytes !== null && ` · ${sizeLabel(bytes)}`}</span>
+        <span class="bar" style=${{ width: `${(100 * count) / (sizes[0].count || 1)}%` }}></span>
       </a>
     </li>`;
   });
@@ -122,7 +122,9 @@ export function Overview() {
         <p>View earlier values and restore deleted keys.</p></div>
       </div>
     </div>
-    <section aria-labelledby="largest"><h3 id="largest">${icon("folder")}Largest prefixes</h3><${Largest} /></section>
+    <section aria-labelledby="largest">
+      <h3 id="largest">${icon("folder")}Folders with the most keys</h3><${Largest} />
+    </section>
     <section aria-labelledby="latest"><h3 id="latest">${icon("pulse")}Recent changes</h3><${Latest} /></section>
   </div>`;
 }

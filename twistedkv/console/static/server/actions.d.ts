@@ -31,7 +31,9 @@ declare namespace server {
     logout: [Empty, Empty];
     "made-changes": [Empty, Made[]];
     marks: [{ prefix: string }, { revisions: string[]; isComplete: boolean }];
+    "matching-keys": [{ words: string; names: string[] }, Entry[]];
     "move-leader": [{ id: string }, null];
+    "past-changes": [HistoryPart & { prefix: string; limit: number }, PastChanges];
     "promote-member": [{ id: string }, null];
     queues: [{ names: string[] }, Queue[]];
     quotas: [Empty, Quotas];
@@ -52,7 +54,7 @@ declare namespace server {
   interface Streams {
     apply: [{ plan: string; message: string }, Made];
     "bring-back": [{ prefix: string; revision: string; lastRevision?: string; names?: string[] } & Planning, Line];
-    changes: [{ after?: string; earlier?: number }, Batch | { problem: string }];
+    changes: [{ prefix?: string; limit?: number; after?: string }, Batch | { problem: string }];
     cluster: [Empty, Partial<Cluster> & { health: Health; samples: Sample[]; isComplete: boolean }];
     copy: [{ from: string; to: string; isLevel: boolean; moves: boolean } & Planning, Line];
     defragment: [{ ids: string[] }, { id: string; size: number; newSize?: number }];
@@ -92,13 +94,16 @@ declare namespace server {
   // Keys
   type Entry = { name: string; isLevel?: boolean; lease?: string; piece?: string[]; isSecret?: boolean };
   type Level = { entries: Entry[]; more: boolean; revision?: string; isRestricted?: boolean };
-  type Size = { count: number; bytes: number; isExact: boolean };
+  type Size = { count: number; bytes: number | null };
   type Progress = { done: number; of: number; isReading?: boolean };
   type Preview = { revision: string; bytes: number; preview: string };
   type Origin = { time: number; author: string; message: string };
   type Revision = Preview & Origin & { change: string };
   type Change = Preview & { name: string; isDeleted: boolean; isNew: boolean; lease: string };
   type Batch = { revision: string; changes: Change[]; skipped: number; skippedLeases?: string[] };
+  type Position = { revision: string; name: string };
+  type HistoryPart = Position & { after: string };
+  type PastChanges = { changes: (Change & { time: number })[]; rest: Position | null; isCompacted: boolean };
 
   // Folders
   type ChangedKey = { name: string; change: string };

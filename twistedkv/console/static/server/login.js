@@ -21,10 +21,12 @@ async function enter(fields = {}) {
   await checkSession();
 }
 
-/** Fail if there is no session. Reload the page if it belongs to another user, cluster or version. */
+/** Fail if there is no session. If it belongs to another user, cluster or version, reload the page and never end. */
 async function checkSession() {
   const current = await askOnce("session", {});
-  if (session.version && JSON.stringify(session) !== JSON.stringify(current)) location.reload();
+  if (!session.version || JSON.stringify(session) === JSON.stringify(current)) return;
+  location.reload();
+  await new Promise(() => {}); // otherwise, the requests that wait for a session would be sent before the page is gone
 }
 
 /** Resolves when there is a session. @returns {Promise<void>} */

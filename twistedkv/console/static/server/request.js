@@ -1,4 +1,5 @@
 // Single requests to the server of this page, and their errors.
+import { session } from "./session.js";
 
 /** A refusal of the cluster or of this page's server. `code` is one of gRPC, see {@link Code}. */
 export class ApiError extends Error {
@@ -37,12 +38,12 @@ export function explain(error) {
 
 /** Send a request. @param {string} path @param {object} parameters @param {AbortSignal} [signal] */
 export async function request(path, parameters, signal) {
-  const response = await fetch(path, {
-    method: "POST",
-    headers: { "content-type": "application/json", "x-twistedkv-console": "1" },
-    body: JSON.stringify(parameters),
-    signal,
-  }).catch(explain);
+  const headers = new Headers({ "content-type": "application/json", "x-twistedkv-console": "1" });
+  // The server refuses the request if another user has signed in since the page was loaded.
+  if (session.version && path !== "session") headers.set("x-twistedkv-user", encodeURIComponent(session.user));
+  const response = await fetch(path, { method: "POST", headers, body: JSON.stringify(parameters), signal }).catch(
+    explain,
+  );
   if (!response.ok) {
     const answer = await response.json().catch(() => ({}));
     throw new ApiError(answer.message ?? response.statusText, answer.code);

@@ -1,5 +1,7 @@
-// Answers that a component waits for.
+// Answers and typed text that a component waits for.
 import { useEffect, useState } from "preact/hooks";
+
+const SETTLE_MS = 150; // without typing or sliding
 
 /**
  * The answer of `ask`, which is called again when one of `inputs` changes. An answer for earlier inputs is dropped.
@@ -21,4 +23,14 @@ export function useAnswer(ask, inputs) {
     return () => request.abort();
   }, inputs);
   return [answer.value, answer.error];
+}
+
+/** A value as it was when it last stayed the same for a moment. @template T @param {T} value */
+export function useSettled(value) {
+  const [settled, setSettled] = useState(value);
+  useEffect(() => {
+    const waiting = setTimeout(() => setSettled(value), SETTLE_MS);
+    return () => clearTimeout(waiting);
+  }, [value]);
+  return settled;
 }

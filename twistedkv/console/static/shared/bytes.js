@@ -2,6 +2,8 @@
 
 const ENCODER = new TextEncoder();
 const DECODER = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+// Characters that cannot be seen or told apart. A space is visible only between two characters of the same folder name.
+const HIDDEN = /[\p{Cc}\p{Cf}]|[^\S \u3000]|(?<![^\s/])\s|\s(?![^\s/])|\\(?=x[0-9a-fA-F]{2})/gu;
 
 /** @param {string} byte a character up to \xff */
 const toHex = (byte) => byte.charCodeAt(0).toString(16).padStart(2, "0");
@@ -47,10 +49,11 @@ export function toText(base64) {
  */
 export function keyLabel(base64) {
   const text = toText(base64);
-  if (text === null) return atob(base64).replace(/[^ -~]|^ +| +$|\\(?=x[0-9a-fA-F]{2})/g, escapeBytes);
-  return text.replace(/[\p{Cc}\p{Cf}]|^ +| +$|\\(?=x[0-9a-fA-F]{2})/gu, (hidden) =>
-    escapeBytes(atob(fromText(hidden))),
-  );
+  if (text === null)
+    return atob(base64)
+      .replace(HIDDEN, escapeBytes)
+      .replace(/[^ -~]/g, escapeBytes);
+  return text.replace(HIDDEN, (hidden) => escapeBytes(atob(fromText(hidden))));
 }
 
 /** The key for a label, or for what somebody has typed. @param {string} text @returns {string} base64 */

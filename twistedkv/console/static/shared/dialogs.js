@@ -26,6 +26,7 @@ export async function showDialog(create) {
  * @property {Markup} content what will happen, and fields for what is needed
  * @property {string} action the button's text
  * @property {boolean} [dangerous] data will be lost
+ * @property {boolean} [isStoppable] the user may cancel while `act` runs, which must then end without further effects
  * @property {(fields: Record<string, string>, report: (text: string) => void, signal: AbortSignal) => unknown}
  *   [act] runs when the user confirms, with the values of the named fields. `report` shows its progress. If it
  *   fails, the dialog stays open and shows the error. `signal` is aborted when the user cancels.
@@ -43,7 +44,7 @@ export function confirm(question) {
 }
 
 /** @param {Question & {close: (isDone: boolean) => void}} properties */
-function Dialog({ title, content, action, dangerous = false, act = async () => {}, close }) {
+function Dialog({ title, content, action, dangerous = false, isStoppable = false, act = async () => {}, close }) {
   const dialog = useRef(/** @type {HTMLDialogElement | null} */ (null));
   const done = useRef(false);
   const running = useRef(new AbortController());
@@ -65,7 +66,9 @@ function Dialog({ title, content, action, dangerous = false, act = async () => {
       setBusy(false);
     }
   };
+  const mustWait = busy && !isStoppable;
   const end = () => {
+    if (mustWait && !done.current) return dialog.current?.showModal(); // Escape cannot always be prevented
     running.current.abort();
     close(done.current);
   };
@@ -76,7 +79,8 @@ function Dialog({ title, content, action, dangerous = false, act = async () => {
       ${progress && html`<p role="status">${progress}</p>`}
       ${error && html`<p class="error" role="alert">${error}</p>`}
       <div class="actions">
-        <button type="button" onClick=${() => dialog.current?.close()}>Cancel</button>
+        ${busy && !progress && html`<progress aria-label="Waiting for the cluster"></progress>`}
+        <button type="button" disabled=${mustWait} onClick=${() => dialog.current?.close()}>Cancel</button>
         <button class=${dangerous ? "danger" : "primary"} disabled=${busy}>${action}</button>
       </div>
     </form>
