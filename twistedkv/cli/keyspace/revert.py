@@ -36,6 +36,7 @@ from twistedkv.cli.memberoptions import KEY_OPTIONS, member_options
 from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.session import connected
 from twistedkv.client import methods
+from twistedkv.client.kv.history import readable_revision
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import CompactedError, EmptyKeyError, KVError
@@ -167,9 +168,12 @@ async def _revert(
 
     async def make_plan(planner: Planner) -> Plan:
         try:
-            if is_prefix and not flags.partial_name:
+            if not is_prefix:
+                readable = await readable_revision(channel, key, revision)
+                return await plan_revert(planner, key, readable, ONLY_THE_KEY, until=last and max(last, readable))
+            if not flags.partial_name:
                 await refuse_other_folders(channel, key, (0, revision))
-            return await plan_revert(planner, key, revision, EVERYTHING if is_prefix else ONLY_THE_KEY, until=last)
+            return await plan_revert(planner, key, revision, EVERYTHING, until=last)
         except CompactedError:
             raise await compaction_error(channel, *_range_of(key, is_prefix)) from None
 

@@ -91,6 +91,25 @@ class KeyHistory:
         return found
 
 
+async def readable_revision(channel: Channel, key: bytes, revision: int) -> int:
+    """A revision that can be read, and at which ``key`` is as it was at ``revision``.
+
+    A compaction keeps the last version of each key, but only a read at the compaction's revision or later returns it.
+
+    Raises:
+        CompactedError: that version of the key is lost.
+    """
+    request = pb.RangeRequest(key=key, revision=revision, keys_only=True)
+    try:
+        await channel.unary(methods.RANGE, request)
+    except CompactedError:
+        request.revision = await oldest_revision(channel, key)
+        kept = (await channel.unary(methods.RANGE, request)).kvs
+        if not kept or kept[0].mod_revision > revision:
+            raise
+    return request.revision
+
+
 async def oldest_revision(channel: Channel, key: bytes, range_end: bytes = b"") -> int:
     """The oldest revision that can be read, after the server has refused an older one.
 

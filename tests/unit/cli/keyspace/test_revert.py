@@ -133,6 +133,29 @@ class RevertTests(ChangeCase):
         self.know_times({}, oldest)
         self.assertIn("--from-backup", self.refusal("revert", "a", "--to=2001-09-09T01:46:41Z").hint)
 
+    def test_version_that_a_compaction_has_kept(self) -> None:
+        """A key is reverted to each revision that its history lists, also to one before the compaction."""
+        lost = self.put("a/k", "lost")
+        self.put("a/k", "kept")
+        self.put("a/other", "1")
+        self.compact(self.put("a/other", "2"))
+        bad = self.put("a/k", "bad")
+        kept = self.tkv_json("history", "a/k")[0]["revision"]
+        before = self.data()
+        for arguments in (
+            ("a/k", f"--to={lost}"),
+            ("a/other", f"--to={kept}"),
+            ("a/missing", f"--to={kept}"),
+            ("--prefix", "a/", f"--to={kept}"),
+            ("--prefix", "a/k", f"--to={kept}"),
+        ):
+            self.assertIn("--from-backup", self.refusal("revert", *arguments, "--yes").hint)
+        self.tkv("revert", "a/k", f"--to={kept}", f"--until={kept + 1}", "--yes")
+        self.assertEqual(self.data(), before)
+        self.assertIn("+ kept", self.tkv("revert", "a/k", f"--to={kept}", f"--until={bad}"))
+        self.tkv("revert", "a/k", f"--to={kept}", "--yes")
+        self.assertEqual(self.data(), {"a/k": ("kept", 0), "a/other": ("2", 0)})
+
     def test_snapshot_of_etcd_is_read_by_revision(self) -> None:
         """A snapshot of etcd has revisions, but no times.
 
