@@ -43,6 +43,48 @@ class MessageTests(FolderCase):
         self.finish("Delete 1 key", message="short")
 
 
+class KeyHistoryTests(FolderCase):
+    def open_history(self, *values):
+        """Give the key k these values, show its history, and return their revisions."""
+        revisions = [self.call(pb.PutRequest(key=b"k", value=each.encode())).header.revision for each in values]
+        self.open_page(f"{self.address}#/keys/k").get_by_role("tab", name="History").click()
+        return revisions
+
+    def test_value_from_before_a_compaction(self):
+        """The value that a compaction has kept is compared and restored, also after another compaction."""
+        self.put("k", "good")
+        self.put_all({"other": "1"})
+        self.put_all({"other": "2"})
+        later = self.everything().header.revision
+        self.call(pb.CompactionRequest(revision=later - 1))
+        self.open_history("bad")
+        expect(self.page.locator(".compared .changed")).to_have_text("goodbad")
+        self.call(pb.CompactionRequest(revision=later))
+        self.press("Restore")
+        self.finish("Restore")
+        self.assertEqual(self.value_of("k"), "good")
+
+    def test_failed_restore(self):
+        """A value that was compacted after it was listed is not restored, and the error is in view."""
+        revisions = self.open_history(*map(str, range(60)))
+        expect(self.page.locator(".compared .changed")).to_have_text("5859")
+        self.call(pb.CompactionRequest(revision=revisions[-1]))
+        self.page.get_by_role("button", name="Restore").last.click()
+        expect(self.page.get_by_role("alert")).to_be_in_viewport()
+        self.assertEqual(self.value_of("k"), "59")
+
+    def test_chosen_revisions_stay(self):
+        """A write adds its revision to the list, and leaves the comparison as it is."""
+        revisions = self.open_history("a", "b", "c")
+        self.page.get_by_label("Compare revision").select_option(str(revisions[0]))
+        expect(self.page.locator(".compared .changed")).to_have_text("ac")
+        self.put("k", "d")
+        expect(self.page.locator(".revisions .preview")).to_have_text(["d", "c", "b", "a"])
+        expect(self.page.get_by_label("Compare revision")).to_have_value(str(revisions[0]))
+        expect(self.page.get_by_label("with revision")).to_have_value(str(revisions[2]))
+        expect(self.page.locator(".compared .changed")).to_have_text("ac")
+
+
 class FolderHistoryTests(FolderCase):
     def test_import_is_one_entry(self):
         """An import of several transactions appears as one entry, and its revision leads to the folder at that time."""

@@ -4,12 +4,14 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from typing import Any, Final
 
+from twistedkv.client import methods
 from twistedkv.client.kv.changelog import ChangeEntry, Changelog
-from twistedkv.client.kv.history import KeyHistory, KeyRevision
+from twistedkv.client.kv.history import KeyHistory, KeyRevision, readable_revision
 from twistedkv.client.kv.times import known_times
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, numbers_of, preview_of
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.pb.keys import prefix_range
+from twistedkv.pb.rpc_pb2 import RangeRequest
 
 PAGE_ENTRIES: Final = 25  # A page of a folder's history ends with the group that reaches this number of entries.
 NAMED_KEYS: Final = 5  # An entry names this many of its keys.
@@ -27,6 +29,14 @@ async def read_history(session: ConsoleSession, parameters: Mapping[str, Any]) -
     times = await known_times(session.channel, [history.compacted] if history.compacted else [])
     when = times.get(history.compacted)
     yield {"compacted": str(history.compacted), "time": when.timestamp() if when else 0}
+
+
+async def read_value(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
+    """The value that ``key`` had at a ``revision`` of its history; None if it did not exist."""
+    key = bytes_of(parameters, "key")
+    revision = await readable_revision(session.channel, key, number_of(parameters, "revision"))
+    pairs = (await session.channel.unary(methods.RANGE, RangeRequest(key=key, revision=revision))).kvs
+    return base64_of(pairs[0].value) if pairs else None
 
 
 async def read_times(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:

@@ -1,9 +1,9 @@
 // What the tables of a folder have in common: their rows from the server, and the cells.
 import { useEffect, useState } from "preact/hooks";
 import { subscribe } from "../changes/feed.js";
-import { readingLabel } from "../plans/words.js";
+import { readingLabel, sentence } from "../plans/words.js";
 import { follow } from "../server/api.js";
-import { isAborted, messageOf } from "../server/request.js";
+import { Code, hasCode, isAborted, messageOf } from "../server/request.js";
 import { addressOf, keyLabel, toBytes } from "../shared/bytes.js";
 import { html } from "../shared/html.js";
 import { countLabel, numberLabel, sizeLabel } from "../shared/labels.js";
@@ -12,9 +12,7 @@ const FIRST_ROWS = 100;
 const MAX_ROWS = 5000; // as in folders.py
 const PAUSE_MS = 300; // at least, before a table is read again
 const PAUSE_FACTOR = 10; // times as long as the reading took, so that a large table does not keep the server busy
-const COMPACTED =
-  "This point in time has been compacted. " +
-  "Click Now to see how far back you can still go. Older values are only in backups.";
+const WAY_BACK = "Click Now to see how far back you can go. Older values are only in backups.";
 
 /** @typedef {Omit<server.Streams["table"][0], "limit">} Query */
 
@@ -54,9 +52,9 @@ export function useTable(query) {
           setError("");
         } catch (failure) {
           if (isAborted(failure)) return;
-          const isGone = Number(query.otherRevision) > 0 && messageOf(failure).includes("compacted");
+          const isGone = Number(query.otherRevision) > 0 && hasCode(failure, Code.OUT_OF_RANGE);
           if (isGone) setTable(null); // its rows could not be reverted
-          setError(isGone ? COMPACTED : messageOf(failure));
+          setError(isGone ? `${sentence(messageOf(failure))} ${WAY_BACK}` : messageOf(failure));
         }
         setProgress(null);
         const pause = Math.max(PAUSE_MS, PAUSE_FACTOR * (performance.now() - began));
@@ -74,7 +72,7 @@ export function useTable(query) {
   const shown = table?.rows.length ?? 0;
   const more = () => setLimit(Math.min(limit * 5, MAX_ROWS));
   const above = html`
-    ${error && html`<p class="error" role="alert">${error}</p>`}
+    ${error && html`<p class="error pinned" role="alert">${error}</p>`}
     ${
       progress &&
       html`<p class="scope"><progress aria-label="Keys read" value=${progress.done}

@@ -1,11 +1,11 @@
 // The revisions of a key, any two of them side by side, and the way back to one.
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { useFeedProblem } from "../changes/feed.js";
-import { call, follow } from "../server/api.js";
+import { ask, follow } from "../server/api.js";
 import { isAborted, messageOf } from "../server/request.js";
 import { useAnswer } from "../shared/answers.js";
 import { keyLabel, toText } from "../shared/bytes.js";
-import { confirm, MessageField } from "../shared/dialogs.js";
+import { confirm, inform, MessageField } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
 import { sizeLabel, timeLabel } from "../shared/labels.js";
 import { holdsSecret, Secret } from "../shared/secrets.js";
@@ -14,12 +14,6 @@ import { Difference } from "./difference.js";
 import { comparable, kindsOf } from "./format.js";
 
 const SHOWN = 100; // revisions, until the user asks for more
-
-/** @param {string} name @param {string} revision @param {AbortSignal} [signal] */
-async function valueAt(name, revision, signal) {
-  const answer = await call("kv/range", { key: name, revision }, signal);
-  return answer.kvs?.[0]?.value ?? "";
-}
 
 /** @param {{name: string, pair: etcd.KeyValue | null, mayChange: boolean}} properties */
 export function History({ name, pair, mayChange }) {
@@ -44,12 +38,8 @@ export function History({ name, pair, mayChange }) {
       setRevisions(found);
       setCompacted(last);
       setError("");
-      setChosen(
-        found
-          .slice(0, 2)
-          .map((each) => each.revision)
-          .reverse(),
-      );
+      const all = found.map((each) => each.revision);
+      setChosen((two) => (two.length > 1 && two.every((each) => all.includes(each)) ? two : all.slice(0, 2).reverse()));
     })().catch((failure) => isAborted(failure) || setError(messageOf(failure)));
     return () => request.abort();
   }, [name, pair?.mod_revision, outage]);
@@ -59,10 +49,9 @@ export function History({ name, pair, mayChange }) {
   const restore = async (revision) => {
     let value = "";
     try {
-      value = await valueAt(name, revision);
-      setError("");
+      value = (await ask("value-at", { key: name, revision })) ?? "";
     } catch (failure) {
-      setError(messageOf(failure));
+      inform(`Could not restore revision ${revision}`, html`<p class="error" role="alert">${messageOf(failure)}</p>`);
       return;
     }
     const now = pair ? (pair.value ?? "") : null;
@@ -74,7 +63,7 @@ export function History({ name, pair, mayChange }) {
       act: async ({ message }) => {
         const text = `Restored ${keyLabel(name)} to the value of revision ${revision}.`;
         if (!(await putIfUnchanged(name, value, pair?.mod_revision ?? "0", text, message))) {
-          throw new Error("Not changed: someone else has changed the key in the meantime.");
+          throw new Error("Not restored: the key has changed in the meantime. Cancel and review its current value.");
         }
       },
     });
@@ -88,7 +77,7 @@ export function History({ name, pair, mayChange }) {
   /** @param {server.Revision} each */
   const preview = (each) => html`<${Secret} name=${name} value=${each.preview} bytes=${each.bytes}
     >${toText(each.preview) ?? sizeLabel(each.bytes)}<//>`;
-  const problem = error && html`<p class="error" role="alert">${error}</p>`;
+  const problem = error && html`<p class="error pinned" role="alert">${error}</p>`;
   if (!compacted) return problem || html`<p class="empty" role="status">Loading history… ${read || ""}</p>`;
   return html`
     ${problem}
@@ -135,26 +124,28 @@ export function History({ name, pair, mayChange }) {
  * @param {(at: number, revision: string) => void} properties.select
  */
 function Compared({ name, revisions, chosen, select }) {
-  /** @param {string} revision */
-  const isDeleted = (revision) => revisions.find((each) => each.revision === revision)?.change === "deleted";
   /** @param {AbortSignal} signal */
-  const read = (signal) => Promise.all(chosen.map((each) => (isDeleted(each) ? null : valueAt(name, each, signal))));
-  const [values, error] = useAnswer(read, [chosen.join()]);
+  const read = async (signal) => {
+    const [before, after] = await Promise.all(
+      chosen.map((revision) => ask("value-at", { key: name, revision }, signal)),
+    );
+    return { before, after, titles: chosen.map((each) => `Revision ${each}`) };
+  };
+  const [sides, error] = useAnswer(read, [chosen.join()]);
   /** @param {number} at @param {string} label */
   const choice = (at, label) => html`<label>${label}
     <select value=${chosen[at]} onChange=${withValue((revision) => select(at, revision))}>
       ${revisions.map(
-        (each) => html`<option value=${each.revision}>
+        (each) => html`<option key=${each.revision} value=${each.revision}>
           ${each.revision}${each.time ? `, ${timeLabel(each.time)}` : ""}
         </option>`,
       )}
     </select>
   </label>`;
-  const titles = chosen.map((each) => `Revision ${each}`);
   return html`<div class="compared">
     <div class="toolbar">${choice(0, "Compare revision")}${choice(1, "with revision")}</div>
     ${error && html`<p class="error" role="alert">${error}</p>`}
-    ${values && !error && html`<${Comparison} name=${name} before=${values[0]} after=${values[1]} titles=${titles} />`}
+    ${sides && !error && html`<${Comparison} name=${name} ...${sides} />`}
   </div>`;
 }
 
