@@ -78,7 +78,7 @@ class ValueTests(SharedServerCase):
         self.page.get_by_label("New value (Text)").fill("mine\n")
         self.call(PutRequest(key=b"k", value=b"\xff"))
         warning = self.page.get_by_role("alert")
-        expect(warning).to_contain_text("Someone else has changed this key")
+        expect(warning).to_contain_text("This key has changed")
         expect(warning.locator(".added")).to_have_text("ff")
         expect(self.page.get_by_role("button", name="Save")).to_be_disabled()
         warning.get_by_role("button").click()

@@ -1,10 +1,11 @@
 // The keys of a folder as they are now. Values are edited in place, and saved together.
-import { useState } from "preact/hooks";
-import { cellDrafts as drafts, setCellDraft, useDraftNames } from "../keys/drafts.js";
+import { useLayoutEffect, useState } from "preact/hooks";
+import { cellDrafts as drafts, saving, setCellDraft, useDraftNames, whileSaving } from "../keys/drafts.js";
 import { TimeLeft } from "../keys/rows.js";
 import { askAbout } from "../plans/confirm.js";
 import { call } from "../server/api.js";
 import { messageOf } from "../server/request.js";
+import { useAnswer } from "../shared/answers.js";
 import { addressOf, fromText, keyLabel } from "../shared/bytes.js";
 import { html, withValue } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
@@ -31,13 +32,17 @@ export function Table({ prefix, filter, rights }) {
   useDraftNames();
   const [error, setError] = useState("");
   const edited = [...drafts.keys()].filter((name) => atob(name).startsWith(atob(prefix)));
+  const rows = useRows(prefix, table, edited);
+  const savable = rows.filter(({ key, cell }) => drafts.has(key) && (cell || drafts.get(key)?.mayCreate));
+  const isSaving = edited.some((name) => saving.has(name));
   const discard = () => {
     for (const name of edited) setCellDraft(name, null);
   };
   const save = async () => {
     try {
       setError("");
-      if (edited.length) await review(prefix, edited);
+      const names = savable.map(({ key }) => key);
+      if (names.length && !isSaving) await whileSaving(names, () => review(prefix, names));
     } catch (failure) {
       setError(messageOf(failure));
     }
@@ -55,17 +60,17 @@ export function Table({ prefix, filter, rights }) {
     : "This folder has no keys. Create or import some, or go back in time to find deleted ones.";
   return html`
     ${above}
-    ${table && !table.count && emptyState(filter ? "search" : "folder", nothing)}
+    ${table && !rows.length && emptyState(filter ? "search" : "folder", nothing)}
     ${
-      table?.count
+      rows.length
         ? html`<table class="folder" aria-label="Keys in this folder" aria-busy=${isStale}
             onKeyDown=${(/** @type {KeyboardEvent} */ event) => event.key === "Enter" && isField(event) && save()}>
             <thead><tr>
               ${heading("name", "Key")}${heading("value", "Value")}${heading("changed", "Changed")}<td class="end"></td>
             </tr></thead>
-            <tbody>${table.rows.map(({ name, left }) => {
-              const key = joined(prefix, name);
-              const properties = { cell: left, time: table.times[left?.revision ?? ""] };
+            <tbody>${rows.map(({ key, cell }) => {
+              const name = btoa(atob(key).slice(atob(prefix).length));
+              const properties = { cell, time: table?.times[cell?.revision ?? ""] };
               return html`<${Row} key=${name} name=${key} link=${nameLink(prefix, name)} ...${properties}
                 mayChange=${rights.mayChange(key)} />`;
             })}</tbody>
@@ -78,29 +83,65 @@ export function Table({ prefix, filter, rights }) {
       html`<div class="table-bar">
         ${error && html`<p class="error" role="alert">${error}</p>`}
         <strong role="status">${countLabel(edited.length, "unsaved change")}</strong>
-        <button onClick=${discard}>Discard</button>
-        <button class="primary" onClick=${save}>Review and save</button>
+        <button disabled=${isSaving} onClick=${discard}>Discard</button>
+        <button class="primary" disabled=${!savable.length} aria-disabled=${isSaving} onClick=${save}>
+          ${isSaving ? "Saving…" : "Review and save"}</button>
       </div>`
     }`;
+}
+
+/**
+ * The table's rows, preceded by the edited keys that it lacks: those that are gone, filtered out or beyond its limit.
+ * @param {string} prefix @param {server.Table | null} table @param {string[]} edited
+ * @returns {{key: string, cell: server.Cell | null}[]} `cell` is null if the key is gone
+ */
+function useRows(prefix, table, edited) {
+  const listed = new Map(table?.rows.map(({ name, left }) => [joined(prefix, name), left]));
+  const unlisted = edited.filter((key) => !listed.has(key));
+  const [read] = useAnswer((signal) => readCells(unlisted.slice(0, MAX_EDITS), signal), [unlisted.join(), table]);
+  return [
+    ...unlisted.map((key) => ({ key, cell: (read?.has(key) ? read.get(key) : drafts.get(key)?.base) ?? null })),
+    ...[...listed].map(([key, cell]) => ({ key, cell })),
+  ];
+}
+
+/** Cells with whole values; null for keys that are gone. @param {string[]} keys @param {AbortSignal} signal */
+async function readCells(keys, signal) {
+  const success = keys.map((key) => ({ request_range: { key } }));
+  const { responses = [] } = keys.length ? await call("kv/txn", { success }, signal) : {};
+  /** @param {etcd.KeyValue} pair @returns {server.Cell} */
+  const cellOf = ({ value: start = "", mod_revision: revision, lease = "" }) => {
+    return { start, bytes: atob(start).length, revision, lease };
+  };
+  return new Map(keys.map((key, at) => [key, responses[at].response_range?.kvs?.map(cellOf)[0] ?? null]));
 }
 
 /** Not while Enter only ends a word in an input method, which has the code 229. @param {KeyboardEvent} event */
 const isField = (event) => event.target instanceof HTMLInputElement && event.keyCode !== 229;
 
 /**
- * @param {{name: string, link: Markup, cell: server.Cell, time?: number, mayChange: boolean}} properties
+ * @param {{name: string, link: Markup, cell: server.Cell | null, time?: number, mayChange: boolean}} properties
  */
 function Row({ name, link, cell, time, mayChange }) {
   const label = keyLabel(name);
   const draft = drafts.get(name);
-  const stored = isWhole(cell) ? textOf(cell) : null;
-  const isEditable = mayChange && stored !== null && !/[\r\n]/.test(stored);
+  const base = draft?.base ?? cell;
+  const isSaving = saving.has(name);
+  const stored = cell && isWhole(cell) ? textOf(cell) : null;
+  const isEditable = draft || (mayChange && stored !== null && !/[\r\n]/.test(stored));
   const isDeleted = draft?.text === null;
   const text = draft?.text ?? stored ?? "";
+  // The key has become what the draft asks for, for example through a save whose response was lost.
+  const isDone = !isSaving && cell?.revision !== base?.revision && (isDeleted ? !cell : draft?.text === stored);
+  useLayoutEffect(() => {
+    if (isDone) setCellDraft(name, null);
+  }, [isDone]);
+  if (!base) return null;
+  const { start, bytes } = cell ?? base;
   /** @param {string | null | undefined} wanted undefined for what is stored */
   const edit = (wanted) => {
-    const isBack = wanted === undefined || (wanted !== null && wanted === stored);
-    setCellDraft(name, isBack ? null : { text: wanted, revision: draft?.revision ?? cell.revision });
+    const isBack = wanted === undefined || (wanted !== null && wanted === stored && !isSaving);
+    setCellDraft(name, isBack ? null : { ...draft, text: wanted, base });
   };
   const words = SWITCHES.find((each) => each.includes(text));
   const value =
@@ -117,18 +158,29 @@ function Row({ name, link, cell, time, mayChange }) {
   return html`<tr class=${isDeleted ? "is-deleted" : draft ? "is-edited" : ""}>
     <th scope="row">${link}</th>
     <td><div class="cell">
-      <${Secret} name=${name} value=${cell.start} bytes=${cell.bytes}>${value}<//>
+      <${Secret} name=${name} value=${start} bytes=${bytes}>${value}<//>
       ${draft && html`<span class="badge">${isDeleted ? "to be deleted" : "unsaved"}</span>`}
-    </div></td>
+    </div>${
+      draft &&
+      !cell &&
+      !isDeleted &&
+      html`<p class="gone">This key was deleted or renamed.<label>
+        <input type="checkbox" checked=${Boolean(draft.mayCreate)} disabled=${isSaving}
+          onChange=${() => setCellDraft(name, { ...draft, mayCreate: !draft.mayCreate })} /> Create it again
+      </label></p>`
+    }</td>
     <td class="when">
-      <span class="fact" title="Revision ${cell.revision}">
-        ${time ? timeLabel(time) : `revision ${cell.revision}`}
-      </span>
-      ${cell.lease && html` <${TimeLeft} lease=${cell.lease} />`}
+      ${
+        cell &&
+        html`<span class="fact" title="Revision ${cell.revision}">
+          ${time ? timeLabel(time) : `revision ${cell.revision}`}
+        </span>`
+      }
+      ${cell?.lease && html` <${TimeLeft} lease=${cell.lease} />`}
     </td>
     <td class="end">${
-      mayChange &&
-      html`<button class="quiet only-icon" onClick=${() => edit(draft ? undefined : null)}
+      (mayChange || draft) &&
+      html`<button class="quiet only-icon" disabled=${isSaving} onClick=${() => edit(draft ? undefined : null)}
         title=${draft ? "Discard this change" : "Remove"}
         aria-label="${draft ? "Discard the change to" : "Remove"} ${label}">${icon(draft ? "undo" : "trash")}</button>`
     }</td>
@@ -141,34 +193,40 @@ function Row({ name, link, cell, time, mayChange }) {
  */
 async function review(prefix, names) {
   if (names.length > MAX_EDITS) throw new Error(`One transaction can change at most ${MAX_EDITS} keys. Discard some.`);
-  const reviewed = new Map(names.map((name) => [name, drafts.get(name)]));
-  const edits = names.map((name) => {
-    const text = reviewed.get(name)?.text ?? null;
-    return { name, value: text === null ? null : fromText(text) };
-  });
+  const reviewed = new Map([...drafts].filter(([name]) => names.includes(name)));
+  const edits = [...reviewed].map(([name, { text }]) => ({ name, value: text === null ? null : fromText(text) }));
   const made = await askAbout({
     stream: "edit",
     parameters: { edits },
     title: `Save your changes${prefix ? ` in ${keyLabel(prefix)}` : ""}?`,
-    warn: (signal) => warnIfOutdated(names, signal),
+    warn: (signal) => checkDrafts(reviewed, signal),
   });
+  for (const [name, { text }] of reviewed) {
+    const draft = drafts.get(name);
+    if (draft) setCellDraft(name, { ...draft, sent: [...(draft.sent ?? []), text] });
+  }
   if (made?.state !== "done" || made.omitted.some((each) => each.count > each.names.length)) return;
   const unsaved = made.omitted.flatMap((each) => each.names);
   for (const [name, draft] of reviewed) {
-    if (drafts.get(name) === draft && !unsaved.includes(name)) setCellDraft(name, null);
+    if (drafts.get(name)?.text === draft.text && !unsaved.includes(name)) setCellDraft(name, null);
   }
 }
 
-/** Name the keys that were changed since their drafts began. @param {string[]} names @param {AbortSignal} signal */
-async function warnIfOutdated(names, signal) {
-  const { responses = [] } = await call(
-    "kv/txn",
-    { success: names.map((key) => ({ request_range: { key } })) },
-    signal,
-  );
-  const outdated = names.filter(
-    (name, at) => responses[at].response_range?.kvs?.[0].mod_revision !== drafts.get(name)?.revision,
-  );
-  if (!outdated.length) return "";
-  return `Someone else has changed ${outdated.map(keyLabel).join(", ")} since you started. Saving overwrites that.`;
+/**
+ * Return a warning that names the keys which have changed since their drafts began, other than by saving them.
+ * Throws if a key is gone, because the plan would create it again.
+ * @param {Map<string, import("../keys/drafts.js").CellDraft>} reviewed @param {AbortSignal} signal
+ */
+async function checkDrafts(reviewed, signal) {
+  const cells = await readCells([...reviewed.keys()], signal);
+  const outdated = [];
+  for (const [name, { text, base, sent = [], mayCreate }] of reviewed) {
+    const cell = cells.get(name);
+    if (!cell && text !== null && !mayCreate) {
+      throw new Error(`${keyLabel(name)} was deleted or renamed. Close this dialog to review that edit.`);
+    }
+    const known = [text, ...sent].map((each) => each !== null && fromText(each));
+    if (cell && cell.revision !== base.revision && !known.includes(cell.start)) outdated.push(keyLabel(name));
+  }
+  return outdated.length ? `Changed since you started editing: ${outdated.join(", ")}. Saving overwrites that.` : "";
 }

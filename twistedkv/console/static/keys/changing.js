@@ -1,10 +1,12 @@
 // Changes keys that the caller has already shown to the user, and offers to undo that.
 import { dismiss, followJob, show } from "../plans/jobs.js";
 import { mayHaveChanged, REASONS, sentence } from "../plans/words.js";
-import { follow } from "../server/api.js";
+import { call, follow } from "../server/api.js";
 import { Code, hasCode } from "../server/request.js";
 import { fromText, keyLabel } from "../shared/bytes.js";
 import { notify } from "../shared/dialogs.js";
+
+const ALREADY_SAME = "The key already has this value.";
 
 /** The server has left a key out. */
 export class NotSavedError extends Error {
@@ -36,15 +38,19 @@ export async function changeIfUnchanged(edits, text, message) {
   if (made.state !== "done") throw new Error(sentence(made.problem) || "The change was stopped.");
   const [omitted] = made.omitted;
   if (omitted) throw new NotSavedError(omitted);
-  if (!made.done) notify("Nothing was changed: the value is already the same.");
+  if (!made.done) notify(ALREADY_SAME);
   return true;
 }
 
 /**
- * The same for one value.
+ * The same for one value. It is no conflict if the key already has that value, as it does after a lost response.
  * @param {string} name base64 @param {string} value base64 @param {string} revision @param {string} text
  * @param {string} message
  */
-export function putIfUnchanged(name, value, revision, text, message) {
-  return changeIfUnchanged([{ name, value, revision }], text, message);
+export async function putIfUnchanged(name, value, revision, text, message) {
+  if (await changeIfUnchanged([{ name, value, revision }], text, message)) return true;
+  const [now] = (await call("kv/range", { key: name })).kvs ?? [];
+  if (!now || (now.value ?? "") !== value) return false;
+  notify(ALREADY_SAME);
+  return true;
 }

@@ -1,5 +1,5 @@
 // The selected key: its value, its history, and what can be done with it.
-import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { subscribe } from "../changes/feed.js";
 import { ask, call } from "../server/api.js";
 import { isAborted, messageOf } from "../server/request.js";
@@ -11,7 +11,7 @@ import { sizeLabel, timeLabel } from "../shared/labels.js";
 import { Secret } from "../shared/secrets.js";
 import { useShortcut } from "../shared/shortcuts.js";
 import { Breadcrumb } from "./breadcrumb.js";
-import { draftOf, setDraft, useDraftNames } from "./drafts.js";
+import { draftOf, saving, setDraft, useDraftNames } from "./drafts.js";
 import { Editor } from "./editor.js";
 import { format, kindsOf, kubernetesObject } from "./format.js";
 import { History } from "./history.js";
@@ -74,7 +74,7 @@ export function KeyDetail({ name, rights }) {
       <${Breadcrumb} name=${name} />
       <button class="quiet only-icon" aria-label="Copy name" title="Copy name"
         onClick=${() => copyText(keyLabel(name), "the name")}>${icon("copy")}</button>
-      ${hasDraft && html`<span class="badge warning">Unsaved</span>`}
+      ${hasDraft && html`<span class="badge warning" role="status">${saving.has(name) ? "Saving…" : "Unsaved"}</span>`}
     </div>
     <${KeyContent} name=${name} rights=${rights} />
   `;
@@ -86,7 +86,7 @@ export function KeyContent({ name, rights }) {
   const [part, setPart] = useState("value");
   const edit = useRef(/** @type {HTMLElement | null} */ (null));
   const endEditing = () => {
-    setPart("value");
+    setPart((shown) => (shown === "editor" ? "value" : shown)); // a save may end while another tab is shown
     edit.current?.focus();
   };
   const mayChange = rights.mayChange(name);
@@ -97,6 +97,13 @@ export function KeyContent({ name, rights }) {
     setDraft(name, null);
     edit.current?.focus();
   };
+  useLayoutEffect(() => {
+    // The response to a save may be lost, so the stored value also ends the edit.
+    const { text, sent } = draftOf(name) ?? {};
+    if (!pair || !sent || sent.text !== text || sent.value !== (pair.value ?? "")) return;
+    setDraft(name, null);
+    if (isEditing) endEditing();
+  }, [pair]);
   useShortcut("e", KEY_SHORTCUTS.e, () => pair && mayChange && startEditing());
   useShortcut("h", KEY_SHORTCUTS.h, () => setPart("history"));
   useShortcut("Delete", KEY_SHORTCUTS.Delete, () => pair && mayChange && deleteKey(name));
@@ -172,7 +179,7 @@ function DraftOffer({ name, onContinue, onDiscard }) {
   return html`<div class="draft">
     <p>${icon("pencil")} This value has unsaved changes.</p>
     <button onClick=${onContinue || copy}>${onContinue ? "Continue" : "Copy draft"}</button>
-    <button class="quiet" onClick=${onDiscard}>Discard</button>
+    <button class="quiet" disabled=${saving.has(name)} onClick=${onDiscard}>Discard</button>
   </div>`;
 }
 

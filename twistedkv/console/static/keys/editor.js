@@ -1,4 +1,4 @@
-// Changes a value: shows the difference first, and saves only if nobody else has changed the key.
+// Changes a value: shows the difference first, and saves only if the key has not changed meanwhile.
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { messageOf, NO_RESPONSE } from "../server/request.js";
 import { useAnswer } from "../shared/answers.js";
@@ -7,7 +7,7 @@ import { confirm, MessageField } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
 import { putIfUnchanged } from "./changing.js";
 import { Difference } from "./difference.js";
-import { draftOf, setDraft } from "./drafts.js";
+import { draftOf, saving, setDraft, useDraftNames, whileSaving } from "./drafts.js";
 import { comparable, editable, isOneLineJson, kindsOf, parse, problemOf } from "./format.js";
 
 /** @import { Draft } from "./drafts.js" */
@@ -15,6 +15,9 @@ import { comparable, editable, isOneLineJson, kindsOf, parse, problemOf } from "
 /** @typedef {{pair: etcd.KeyValue, onClose: () => void}} Properties */
 
 const CHECK_PAUSE_MS = 300;
+
+/** @param {Element | null} element */
+const reveal = (element) => element?.scrollIntoView({ block: "nearest" });
 
 /** @param {string} kind @param {Problem} problem */
 function confirmInvalid(kind, { text, line }) {
@@ -55,7 +58,8 @@ export function Editor({ pair, onClose }) {
 /** @param {Properties & {Field: typeof import("./field.js").Field, start: Draft}} properties */
 function Form({ pair, onClose, Field, start }) {
   const { kind } = start;
-  const [base, setBase] = useState(start.base); // what the text is compared with
+  const [base, setBase] = useState(start.base);
+  const [sent, setSent] = useState(start.sent);
   const [text, setText] = useState(start.text);
   const [compared, setCompared] = useState(text); // the text a moment ago: comparing long texts takes time
   const [problem, setProblem] = useState(/** @type {Problem | null} */ (null));
@@ -71,7 +75,10 @@ function Form({ pair, onClose, Field, start }) {
   }, [text]);
 
   const before = useMemo(() => editable(base.value ?? "", kind), [base]);
-  useLayoutEffect(() => setDraft(pair.key, text === before ? null : { base, kind, text }), [base, text]);
+  useDraftNames();
+  const isSaving = saving.has(pair.key);
+  const hasDraft = text !== before || isSaving; // once the save has ended, the old text is an edit
+  useLayoutEffect(() => setDraft(pair.key, hasDraft ? { base, kind, text, sent } : null), [base, text, sent, hasDraft]);
   const stored = base.value ?? "";
   const isIndented = useMemo(() => kind === "JSON" && isOneLineJson(toText(stored) ?? ""), [stored]);
   const [keepsOneLine, setKeepsOneLine] = useState(true);
@@ -80,7 +87,12 @@ function Form({ pair, onClose, Field, start }) {
   const valueFor = (edited) =>
     edited === before && !isAsTyped ? stored : parse(edited, isAsTyped ? "Text" : kind, stored);
   const shown = useMemo(() => valueFor(compared), [compared, stored, isAsTyped]);
-  const isOutdated = pair.mod_revision !== base.mod_revision;
+  const isOutdated = ![stored, sent?.value, shown].includes(pair.value ?? "");
+  useLayoutEffect(() => {
+    if (isOutdated || pair.mod_revision === base.mod_revision) return;
+    setBase(pair);
+    setError("");
+  }, [pair, isOutdated]);
   const close = () => {
     setDraft(pair.key, null);
     onClose();
@@ -89,36 +101,34 @@ function Form({ pair, onClose, Field, start }) {
   const maySave = isChanged && !isOutdated;
   /** @param {boolean} isWarned */
   const save = async (isWarned) => {
+    if (isSaving) return;
     setError("");
     const found = await problemOf(kind, text); // `problem` may be that of the text a moment ago
     setProblem(found);
     if (found && (kind === "Hex" || !(isWarned || (await confirmInvalid(kind, found))))) return;
     const value = text === compared ? shown : valueFor(text);
     if (value === stored) return setCompared(text); // for example, only the indentation was edited
-    try {
-      if (await putIfUnchanged(pair.key, value, base.mod_revision, `Saved ${keyLabel(pair.key)}.`, message)) {
-        close();
-      } else {
-        setError("Not saved: someone else has changed the key.");
-      }
-    } catch (failure) {
-      setError(messageOf(failure));
-    }
+    setSent({ text, value });
+    await whileSaving([pair.key], async () => {
+      const isSaved = await putIfUnchanged(pair.key, value, base.mod_revision, `Saved ${keyLabel(pair.key)}.`, message);
+      if (!isSaved) setError("Not saved: the key has changed in the meantime.");
+      else if (draftOf(pair.key)?.text === text) close(); // otherwise the user has typed more
+    }).catch((failure) => setError(messageOf(failure)));
   };
   /** @param {KeyboardEvent} event */
   const press = (event) => {
     // Outside its shadow root the field looks like a plain <div>, in which letters would count as shortcuts.
     if (!(event.target instanceof HTMLButtonElement)) event.stopPropagation();
     if (event.defaultPrevented) return; // the field has used the key, for example to close its search
-    if (event.key === "Escape" && text === before) close();
+    if (event.key === "Escape" && !hasDraft) close();
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && maySave) save(false);
   };
   const label = `New value (${kind})`;
   return html`<div class="editor" onKeyDown=${press}>
     ${
       isOutdated &&
-      html`<div class="card warning" role="alert">
-        <p>Someone else has changed this key since you started editing. These are their changes:</p>
+      html`<div class="card warning" role="alert" ref=${reveal}>
+        <p>This key has changed since you started editing:</p>
         <${StoredDifference} before=${stored} after=${pair.value ?? ""} kind=${kind} titles=${["Original", "Now"]} />
         <div class="actions">
           <button onClick=${() => setBase(pair)}>Keep my edits and compare with the new value</button>
@@ -130,18 +140,20 @@ function Form({ pair, onClose, Field, start }) {
     ${
       isIndented &&
       html`<p><label>
-        <input type="checkbox" checked=${keepsOneLine} onChange=${() => setKeepsOneLine(!keepsOneLine)} />${" "}
+        <input type="checkbox" checked=${keepsOneLine} disabled=${isSaving}
+          onChange=${() => setKeepsOneLine(!keepsOneLine)} />${" "}
         Save on one line, keeping the current spacing
       </label></p>`
     }
     <h2>What will change</h2>
     <${StoredDifference} before=${stored} after=${shown} kind=${kind} titles=${["Now", "After saving"]} />
-    <${MessageField} onInput=${withValue(setMessage)} />
-    ${error && html`<p class="error" role="alert">${error}</p>`}
+    <${MessageField} readOnly=${isSaving} onInput=${withValue(setMessage)} />
     <div class="actions">
-      <button onClick=${close}>Cancel</button>
-      <button class="primary" disabled=${!maySave} onClick=${() => save(Boolean(problem))} title="Ctrl+Enter">
-        ${problem && kind !== "Hex" ? "Save anyway" : "Save"}
+      ${error && html`<p class="error" role="alert">${error}</p>`}
+      <button disabled=${isSaving} onClick=${close}>Cancel</button>
+      <button class="primary" disabled=${!maySave} aria-disabled=${isSaving} title="Ctrl+Enter"
+        onClick=${() => save(Boolean(problem))}>
+        ${isSaving ? "Saving…" : problem && kind !== "Hex" ? "Save anyway" : "Save"}
       </button>
     </div>
   </div>`;
