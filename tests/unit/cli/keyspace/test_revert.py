@@ -4,12 +4,15 @@ from pathlib import Path
 
 from tests.support.commands.changes import ChangeCase, Terminal
 from tests.support.storage.etcdfiles import buckets, saved
+from twistedkv.cli.keyspace import history
 from twistedkv.errors import KVError
 from twistedkv.keyspace.plans import units
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
 
 
 class RevertTests(ChangeCase):
+    commands = (history,)
+
     def test_prefix(self) -> None:
         """All keys with a prefix get their former values in one revision. Newer ones are deleted."""
         self.put("/a/changed", "old")
