@@ -326,5 +326,5 @@ class RouteTests(ConsoleCase):
         self.assertEqual(showing_secret(found), set())
         served = {name for name, (status, text) in found.items() if status == 200 and '"code":' not in text}
         self.assertEqual(served, _CONSOLE_FOR_USERS)
-        readers = {"history", "table", "export", "services"}
+        readers = {"history", "value-at", "table", "export", "services"}
         self.assertEqual(showing_secret(answers("root", readers)), readers)

@@ -80,6 +80,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "users": users.list_users,
     "v2": v2.call_v2,
     "v2-warning": v2.warn_of_v2,
+    "value-at": history.read_value,
 }
 STREAMS: Final[Mapping[str, Stream]] = {
     "apply": jobs.apply_plan,

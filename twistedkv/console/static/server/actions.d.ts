@@ -20,6 +20,7 @@ declare namespace server {
     "folder-history": [{ prefix: string; before: string }, FolderHistory];
     "has-v2-keys": [Empty, boolean];
     "v2-warning": [Empty, string];
+    "value-at": [{ key: string; revision: string }, string | null];
     health: [Empty, { health: Health; members: string[] }];
     holding: [{ name: string; revision: string }, Start];
     latest: [{ after: string; deletedIn?: string }, Latest<LatestChange>];
