@@ -328,5 +328,5 @@ class RouteTests(ConsoleCase):
         self.assertEqual(showing_secret(found), set())
         served = {name for name, (status, text) in found.items() if status == 200 and '"code":' not in text}
         self.assertEqual(served, _CONSOLE_FOR_USERS)
-        readers = {"history", "past-changes", "table", "export", "services"}
+        readers = {"history", "past-changes", "table", "export", "services", "value-at"}
         self.assertEqual(showing_secret(answers("root", readers)), readers)
