@@ -29,6 +29,22 @@ class DeletedTests(SharedServerCase):
         expect(entries).to_contain_text(["already restored"])
         self.assertEqual({key: self.value_of(key) for key in KEYS}, KEYS)
 
+    def test_defaults_written_since(self):
+        """Keys that a program has created again with other values can be restored, or left as they are."""
+        self.open_with(KEYS)
+        self.delete_in_steps()
+        self.put_all(dict.fromkeys(KEYS, "default"))
+        self.page.get_by_role("link", name="Go back in time").click()
+        entries = self.page.locator(".deletions li")
+        entries.get_by_role("button").click()
+        expect(self.dialog()).to_contain_text("8 to change")
+        self.dialog().get_by_role("checkbox").check()
+        expect(self.dialog().get_by_role("list", name="Changes")).to_have_count(0)
+        self.dialog().get_by_role("checkbox").uncheck()
+        self.confirm("Restore 8 keys")
+        expect(entries).to_contain_text(["already restored"])
+        self.assertEqual({key: self.value_of(key) for key in KEYS}, KEYS)
+
     def test_link_from_the_first_page(self):
         """The last transaction of a deletion leads to the moment before the first one."""
         self.open_with(KEYS)

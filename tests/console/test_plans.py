@@ -6,7 +6,7 @@ from base64 import b64encode
 
 from playwright.sync_api import expect
 
-from tests.console.browser import NARROW
+from tests.console.browser import NARROW, WIDE
 from tests.console.folders import FolderCase
 from twistedkv.pb import rpc_pb2 as pb
 
@@ -123,6 +123,51 @@ class PreviewTests(FolderCase):
         expect(buttons).to_have_text(["Copy 1 key to prod/", "Delete 1 key in test/"])
         self.put_all({"c/prod/two": "2"})
         expect(buttons).to_have_text(["Copy 0 keys to prod/", "Copy 0 keys to test/"])
+
+
+class ManyDeletionsTests(FolderCase):
+    def test_revert_of_all_keys(self):
+        """A revert that deletes many keys needs a typed confirmation, and so does its redo."""
+        self.open_folder("f/", {"f/a": "1"})
+        past = self.everything().header.revision
+        for folder in "fg":
+            self.put_all({f"{folder}/{number}": "1" for number in range(60)})
+        self.show_folder(f"%?{past}")
+        self.press("Revert all 120")
+        self.confirm("Revert 120 keys", prefix="no")
+        expect(self.dialog().get_by_role("alert")).to_be_visible()
+        self.assertEqual(len(self.data()), 121)
+        self.finish("Revert 120 keys", prefix="delete")
+        self.undo()
+        self.press("Redo")
+        self.finish("Redo for 120 keys", prefix="delete")
+        self.assertEqual(self.data(), {"f/a": "1"})
+
+
+class JobMessageTests(FolderCase):
+    def test_covers_nothing(self):
+        self.open_folder("f/", {"f/a": "1"})
+        self.choose("Delete")
+        self.finish("Delete 1 key")
+        for width, height in (WIDE, NARROW):
+            self.page.set_viewport_size({"width": width, "height": height})
+            main, message = (self.page.locator(each).bounding_box() for each in ("main", ".notice.job"))
+            self.assertGreaterEqual(message["y"], main["y"] + main["height"])
+            expect(self.notice.get_by_role("button", name="Undo")).to_be_in_viewport(ratio=1)
+
+    def test_failure_stays(self):
+        """The message of a job that has failed in the background is not replaced by that of the next job."""
+        self.open_folder("f/", {"f/a": "1"})
+        job = {"job": "j", "kind": "delete", "undone": 0, "place": "", "state": "running", "problem": ""}
+        job |= {"done": 100, "of": 900, "omitted": [], "ageS": 1, "isUndone": False}
+        failed = json.dumps(job | {"state": "stopped", "problem": "the disk is full"}) + "\n"
+        self.page.route("**/made-changes", lambda route: route.fulfill(json=[job]))
+        self.page.route("**/job", lambda route: route.fulfill(body=failed))
+        self.page.reload()
+        expect(self.notice).to_contain_text("disk is full")
+        self.choose("Delete")
+        self.finish("Delete 1 key")
+        expect(self.notice.locator(".job")).to_contain_text(["disk is full", "f/a"])
 
 
 class UndoTests(FolderCase):

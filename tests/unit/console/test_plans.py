@@ -55,7 +55,7 @@ class PlanTests(StreamCase):
         for plan in plans:
             made = self.last("apply", plan=plan["plan"])
             self.assertEqual((made["state"], made["done"]), ("stopped", 0))
-            self.assertIn("somebody else", made["problem"])
+            self.assertRegex(made["problem"], "a/[12]")
         self.assertEqual(self.data(), {"a/1": "theirs", "a/2": "theirs", "a/3": "1"})
 
     def test_filter(self):
@@ -122,6 +122,25 @@ class PlanTests(StreamCase):
         self.write({"a/1": "theirs"})
         self.assertEqual(omitted_in(self.last("undo", job=made["job"])), {"changed-since": ["a/1", "b/1"]})
         self.assertEqual(self.data(), {"a/1": "theirs", "b/1": "one", "a/2": "two"})
+
+    def test_stopped_rename_counts_keys(self):
+        """Each key counts once, although it has two names."""
+        self.write({f"a/{number:03}": "1" for number in range(150)})
+        plan = self.preview("copy", **{"from": "a/", "to": "b/"}, isLevel=True, moves=True)
+        self.write({"a/149": "theirs"})
+        made = self.last("apply", plan=plan["plan"])
+        moved = sum(key.startswith("b/") for key in self.data())
+        self.assertEqual((made["state"], made["done"], made["of"]), ("stopped", moved, 150))
+        self.assertIn(f"{moved} of 150", made["problem"])
+        self.assertEqual(self.last("undo", job=made["job"])["done"], moved)
+
+    def test_kind_of_a_copy_that_deletes(self):
+        """The kind says what has happened to the keys, and the undo keeps it."""
+        self.write({"s/new": "s", "p/one": "p", "p/two": "p"})
+        sides = {"prefix": "p/", "otherPrefix": "s/", "otherRevision": 0}
+        for names, kind in ((["new"], "copy"), (["one"], "delete"), (["new", "two"], "update")):
+            made = self.last("restore", names=[*map(encoded, names)], **sides)
+            self.assertEqual((made["kind"], self.last("undo", job=made["job"])["kind"]), (kind, kind))
 
     def test_edits(self):
         """Only null deletes a key, and a key that is not as the page has seen it stops all edits."""

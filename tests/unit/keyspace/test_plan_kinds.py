@@ -29,7 +29,7 @@ class KindTests(PlanCase):
         self.delete(b"a/deleted")
         self.put(b"b/same", b"other")
 
-    def check(self, plan: Plan, changes: dict[bytes, bytes | None]) -> None:
+    def check(self, plan: Plan, changes: dict[bytes, bytes | None], count: int = 0) -> None:
         """The plan shows and makes these changes, its undo takes them back, and its redo makes them again."""
         before = self.state()
         after = {key: each for key, each in before.items() if key not in changes}
@@ -37,7 +37,7 @@ class KindTests(PlanCase):
         self.assertEqual({each.key: each.after and each.after.value for each in plan.shown}, changes)
         for expected in (after, before, after):
             application = self.apply(plan)
-            self.assertEqual((self.state(), application.done), (expected, len(changes)))
+            self.assertEqual((self.state(), application.done), (expected, count or len(changes)))
             plan = self.run_now(kinds.plan_undo(self.planner(), application.receipt))
 
     def test_revert(self) -> None:
@@ -63,7 +63,7 @@ class KindTests(PlanCase):
         """A key whose new name is taken stays."""
         plan = self.run_now(kinds.plan_copy(self.planner(), b"a/", b"b/", EVERYTHING, moves=True))
         self.assertEqual(omitted(plan), {OmissionReason.EXISTS: [b"b/same"]})
-        self.check(plan, {b"a/changed": None, b"a/created": None, b"b/changed": b"new", b"b/created": b"made"})
+        self.check(plan, {b"a/changed": None, b"a/created": None, b"b/changed": b"new", b"b/created": b"made"}, 2)
 
     def test_copy_of_one_key(self) -> None:
         """Keys that merely begin with its name are not copied."""

@@ -126,7 +126,7 @@ class PropertyTests(PlanCase):
         planner = self.planner(live=live, ended=ended, on_change=changes.append, request_bytes=request_bytes)
         plan = self.run_now(planning(planner))
         shown = {each.key: Step(_content(each.before), _content(each.after)) for each in changes}
-        self.assertEqual((self.made, plan.count), ({}, len(shown)))
+        self.assertEqual((self.made, plan.count), ({}, _count(plan, shown)))
         self.meddle(self.random.randrange(2))
         application = PlanExecutor(self.client, plan)
         applying = self.begin(apply_all(application)).addErrback(lambda failure: failure.trap(PlanStoppedError))
@@ -134,9 +134,9 @@ class PropertyTests(PlanCase):
         self.is_lost = False
         made = self.made
         self.assertEqual(made, {key: shown.get(key) for key in made})
-        self.assertEqual((set(application.receipt.written), application.done), (set(made), len(made)))
+        self.assertEqual((set(application.receipt.written), application.done), (set(made), _count(plan, made)))
         for key in made:
-            self.assertIn(plan.partners.get(key, key), made)
+            self.assertLessEqual(set(plan.partners.get(key, ())), made.keys())
         if is_complete:  # but somebody else may have been quicker to delete a key
             self.assertEqual([key for key, step in shown.items() if key not in made and step.after], [])
         self.seen.update([*plan.omitted, "complete" if is_complete else "stopped"])
@@ -191,6 +191,11 @@ class PropertyTests(PlanCase):
             else:
                 self.revoke(self.leases.pop(0))
                 self.leases.append(self.grant())
+
+
+def _count(plan: Plan, steps: dict[bytes, Step]) -> int:
+    """The number of keys. One that moves is counted under its new name."""
+    return sum(step.after is not None or key not in plan.partners for key, step in steps.items())
 
 
 def _content(pair: KeyValue | None) -> Content | None:

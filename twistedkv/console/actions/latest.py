@@ -155,7 +155,7 @@ async def find_deletions(session: ConsoleSession, parameters: Mapping[str, Any])
 
     A deletion lasts from its ``revision`` to its ``lastRevision``, and ``isCut`` if it may have begun before the
     revisions that were read. Its keys have the common ``prefix``, and unless they are many, their ``names`` without it
-    are given. It ``isBack`` if they all exist again.
+    are given. It ``isBack`` if they all exist again with their former values.
 
     Args:
         parameters: with ``after``, only later revisions are read.

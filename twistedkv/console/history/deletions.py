@@ -10,18 +10,17 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
-from itertools import takewhile
+from itertools import batched, takewhile
 from typing import Final
 
 from twisted.internet.task import deferLater
 
 from twistedkv.client import methods
 from twistedkv.client.kv.rangereader import RangeReader
-from twistedkv.client.kv.txn import split_into_txns
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.history.search import PAUSE_S, SLICE, KeyRange, SearchTopic, slices_of, within
 from twistedkv.errors import CompactedError
-from twistedkv.keyspace.comparing import MAX_TXN_OPS, REPEATABLE_TXN, side_by_side
+from twistedkv.keyspace.comparing import MAX_TXN_OPS, read_keys, side_by_side
 from twistedkv.keyspace.plans.kinds import missing_in
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event
@@ -124,20 +123,18 @@ class Deletion:
         return sorted({key for step in self.steps for key in (step.lowest, *(step.others or ()), step.highest)})
 
     async def is_back(self, channel: Channel) -> bool:
-        """Whether all deleted keys exist again."""
-        names = self.names()
-        if names is not None:
-            return await _all_exist(channel, names)
-        if not await _all_exist(channel, [self.first.lowest, self.last.highest]):
-            return False
-        # This reads the values too, because etcd 3.7 returns no leases with keys_only.
-        then = RangeReader(channel, self.prefix(), self.first.revision - 1)
-        spared = RangeReader(channel, then.prefix, self.last.revision, keys_only=True)
-        sides = side_by_side(then, RangeReader(channel, then.prefix, keys_only=True))
+        """Whether all deleted keys exist again, with the values that they had."""
+        names, before = self.names(), self.first.revision - 1
         try:
-            async with aclosing(missing_in(spared, sides)) as keys:
+            if names is not None:
+                return await _are_as_at(channel, names, before)
+            if not await _are_as_at(channel, [self.first.lowest, self.last.highest], before):
+                return False
+            then = RangeReader(channel, self.prefix(), before)
+            spared = RangeReader(channel, then.prefix, self.last.revision, keys_only=True)
+            async with aclosing(missing_in(spared, side_by_side(then, RangeReader(channel, then.prefix)))) as keys:
                 async for difference in keys:
-                    if difference.right is None and difference.left is not None and not difference.left.lease:
+                    if difference.differs and difference.left is not None and not difference.left.lease:
                         return False
         except CompactedError:
             return False
@@ -278,10 +275,12 @@ def _prefix_of(steps: Sequence[DeletionStep]) -> bytes:
     return common_prefix(min(step.lowest for step in steps), max(step.highest for step in steps))
 
 
-async def _all_exist(channel: Channel, keys: Sequence[bytes]) -> bool:
-    for batch in split_into_txns(keys, len, MAX_TXN_OPS):
-        reads = [pb.RequestOp(request_range=pb.RangeRequest(key=key, count_only=True)) for key in batch]
-        response = await channel.unary(REPEATABLE_TXN, pb.TxnRequest(success=reads))
-        if not all(result.response_range.count for result in response.responses):
+async def _are_as_at(channel: Channel, keys: Sequence[bytes], revision: int) -> bool:
+    """Whether all these keys exist, and have the values that they had at a revision."""
+    for batch in batched(keys, MAX_TXN_OPS):
+        now = await read_keys(channel, batch)
+        if now.keys() != set(batch):
+            return False
+        if any(pair.value != now[key].value for key, pair in (await read_keys(channel, batch, revision)).items()):
             return False
     return True

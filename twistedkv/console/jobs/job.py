@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
@@ -13,7 +13,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.console.outages import describe_failure
 from twistedkv.errors import KVError
 from twistedkv.keyspace.plans.executor import PlanExecutor, PlanReceipt, UncertainError
-from twistedkv.keyspace.plans.plan import Plan
+from twistedkv.keyspace.plans.plan import KeyAction, Plan
 from twistedkv.protocols.status import for_client
 from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.text.printable import printable
@@ -34,6 +34,7 @@ class JobKind(StrEnum):
     DELETE = "delete"
     IMPORT = "import"
     SAVE = "save"
+    UPDATE = "update"  # Some keys are copied, and others are deleted.
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +52,13 @@ class JobSubject:
     undoes: str = ""
     source: bytes = b""
     target: bytes = b""
+
+    def fitted_to(self, plan: Plan) -> JobSubject:
+        """The subject with a kind that is true of the plan. A copy deletes the chosen keys that its source lacks."""
+        deleted = plan.counts[KeyAction.DELETE]
+        if self.kind is not JobKind.COPY or self.undone or not deleted:
+            return self
+        return replace(self, kind=JobKind.DELETE if deleted == plan.count else JobKind.UPDATE)
 
 
 class JobState(StrEnum):

@@ -62,7 +62,7 @@ class PlanReceipt:
     """
 
     revision: int
-    partners: dict[bytes, bytes]
+    partners: dict[bytes, tuple[bytes, ...]]
     last_revision: int = 0
     written: dict[bytes, bytes | None] = field(default_factory=dict)
     created: set[bytes] = field(default_factory=set)
@@ -137,10 +137,16 @@ class PlanExecutor:
                 first_revision = commit.revision
                 receipt.revision = max(commit.revision - 1, plan.revision)
             earlier = receipt.last_revision = commit.revision
-            self.done += len(request.success) - len(runs)
+            self.done += self._count(request) - len(runs)
             self._record(request)
             await self._record_runs(runs, commit)
             yield
+
+    def _count(self, request: pb.TxnRequest) -> int:
+        """The number of operations, of which a key that moves has one; see :attr:`Plan.count`."""
+        return (
+            sum(op.HasField("request_put") for op in request.success) if self._plan.partners else len(request.success)
+        )
 
     async def _check_room(self, writable: bytes) -> None:
         """Refuse a message that would stop the plan half way. The planner leaves no room beside a single unit."""
@@ -186,7 +192,7 @@ class PlanExecutor:
                 self._record(request)
                 for run in runs.values():
                     self._record_deleted(run)
-                doubtful = len(request.success) - len(runs) + sum(map(len, runs.values()))
+                doubtful = self._count(request) - len(runs) + sum(map(len, runs.values()))
                 raise UncertainError(self.done, self._plan.count, doubtful, cause) from None
             if is_full and commit is None:
                 raise
@@ -221,7 +227,7 @@ class PlanExecutor:
         try:
             key = await probe.changed_key()
             if key is not None:
-                return f"somebody else has changed {printable(key)}"
+                return f"{printable(key)} has changed"
             leased = {operation.request_put.lease: operation.request_put.key for operation in request.success}
             for lease in filter(None, leased):
                 response = await self._channel.unary(methods.LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease))
@@ -229,7 +235,7 @@ class PlanExecutor:
                     return f"the lease of {printable(leased[lease])} has ended"
         except KVError:
             pass  # It is more important to report how far the plan has got.
-        return "somebody else has changed one of the keys or leases"
+        return "one of the keys or leases has changed"
 
     def _record(self, request: pb.TxnRequest) -> None:
         """Add the keys to the receipt, except those of ranges."""

@@ -12,7 +12,7 @@ from typing import Final
 
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.errors import Code, PermissionDeniedError, RPCError
-from twistedkv.keyspace.comparing import KeyDifference, PagedKeys, side_by_side
+from twistedkv.keyspace.comparing import KeyDifference, PagedKeys, read_keys, side_by_side
 from twistedkv.keyspace.consulkeys import ATTRIBUTES
 from twistedkv.keyspace.layers import parent_names
 from twistedkv.keyspace.parsing import RecordError
@@ -117,20 +117,27 @@ async def plan_revert_to_saved(planner: Planner, saved: PagedKeys, *, is_prefix:
 
 
 async def plan_bring_back(
-    planner: Planner, prefix: bytes, revision: int, selection: KeySelection = EVERYTHING, *, gone_at: int = 0
+    planner: Planner,
+    prefix: bytes,
+    revision: int,
+    selection: KeySelection = EVERYTHING,
+    *,
+    gone_at: int = 0,
+    replaces: bool = False,
 ) -> Plan:
     """Create the keys that existed at a revision, and are missing now. Other keys stay as they are.
 
     Args:
         gone_at: the keys must have been missing at this revision, too. So those that were deleted later stay deleted.
+        replaces: the keys that exist now get their former values, too.
     """
     flags, sides = EarlierFlags(planner, prefix, revision), _sides(planner, prefix, prefix, revision, selection)
     if gone_at:
         sides = missing_in(RangeReader(planner.channel, prefix, gone_at, keys_only=True), sides)
     async with aclosing(sides):
         async for difference in sides:
-            if difference.left is None:
-                await planner.set(prefix + difference.key, None, difference.right, is_own_lease=True)
+            if difference.left is None or (replaces and difference.right is not None):
+                await planner.set(prefix + difference.key, difference.left, difference.right, is_own_lease=True)
                 await flags.restore(difference)
     return await planner.finish()
 
@@ -144,23 +151,31 @@ async def plan_copy_over(planner: Planner, source: bytes, target: bytes, selecti
     return await planner.finish()
 
 
-async def plan_copy(planner: Planner, source: bytes, target: bytes, selection: KeySelection, *, moves: bool) -> Plan:
-    """Copy or rename keys, but replace none. A key that is renamed keeps its lease."""
-    async with aclosing(_sides(planner, target, source, 0, selection)) as sides:
+async def plan_copy(
+    planner: Planner, source: bytes, target: bytes, selection: KeySelection, *, moves: bool, revision: int = 0
+) -> Plan:
+    """Copy or rename keys, but replace none. A key that is renamed keeps its lease.
+
+    Args:
+        revision: a copy takes the keys as they were at this revision, unless it is 0.
+    """
+    if moves and revision:
+        raise RPCError(Code.INVALID_ARGUMENT, "keys can be renamed only as they are now")
+    waiting = await _waiting_for_names(planner, source, target) if moves and selection is EVERYTHING else {}
+    async with aclosing(_sides(planner, target, source, revision, selection)) as sides:
         async for difference in sides:
             original, key = difference.right, target + difference.key
             if original is None:
                 continue
             if not key:
                 raise RPCError(Code.INVALID_ARGUMENT, f"the new name of {printable(original.key)} would be empty")
-            if difference.left is not None:
-                planner.plan.omit(key, OmissionReason.EXISTS)
-            elif moves:
-                await _set_together(
-                    planner, KeyDifference(key, None, original), KeyDifference(original.key, original, None)
-                )
-            else:
+            if difference.left is None and moves:
+                await _move(planner, original, key, waiting)
+            elif difference.left is None:
                 await planner.set(key, None, original, is_own_lease=False)
+            elif not (moves and selection is EVERYTHING and key.startswith(source)):  # Otherwise it is in `waiting`.
+                planner.plan.omit(key, OmissionReason.EXISTS)
+    _omit_all(planner, list(waiting), OmissionReason.EXISTS)
     return await planner.finish()
 
 
@@ -220,7 +235,7 @@ async def plan_edits(planner: Planner, edits: Mapping[bytes, ValueEdit]) -> Plan
             if isinstance(now, OmissionReason):
                 planner.plan.omit(key, now)
             elif edit.seen not in (None, 0 if now is None else now.mod_revision):
-                raise PlanStoppedError(0, len(edits), f"somebody else has changed {printable(key)}")
+                raise PlanStoppedError(0, len(edits), f"{printable(key)} has changed")
             else:
                 wanted = None if edit.value is None else KeyValue(value=edit.value, lease=edit.lease)
                 await planner.set(key, now, wanted, is_own_lease=True)
@@ -237,15 +252,15 @@ async def plan_undo(planner: Planner, receipt: PlanReceipt) -> Plan:
     # If the receipt has keys with a live lease, the user has already asked to include such keys.
     planner.leases = replace(planner.leases, live=True)
     partners = receipt.partners
-    keys = sorted(key for key in receipt.written if key <= partners.get(key, key))
-    others = [partners[key] for key in keys if key in partners]
+    keys = sorted(key for key in receipt.written if key not in partners or key == partners[key][0])
+    others = [other for key in keys for other in partners.get(key, ())[1:]]
     async with (
         aclosing(_now_and_before(planner, receipt, keys)) as firsts,
         aclosing(_now_and_before(planner, receipt, others)) as seconds,
     ):
         for key in keys:
-            together = [key, partners[key]] if key in partners else [key]
-            found = [await anext(firsts), await anext(seconds)] if key in partners else [await anext(firsts)]
+            together = partners.get(key, (key,))
+            found = [await anext(firsts), *[await anext(seconds) for _ in together[1:]]]
             differences = [difference for difference in found if difference is not None]
             if len(differences) < len(found):
                 _omit_all(planner, together, OmissionReason.FORBIDDEN)
@@ -465,20 +480,50 @@ def _omit_all(planner: Planner, keys: Sequence[bytes], reason: OmissionReason) -
         planner.plan.omit(key, reason)
 
 
+async def _waiting_for_names(planner: Planner, source: bytes, target: bytes) -> dict[bytes, bytes]:
+    """The keys whose new name belongs to a key that is renamed too, by that name. One folder must contain the other."""
+    if not (source.startswith(target) or target.startswith(source)):
+        return {}
+    revision = await planner.begin(target)
+    taken, moved = (RangeReader(planner.channel, prefix, revision, keys_only=True) for prefix in (target, source))
+    async with aclosing(side_by_side(taken, moved)) as sides:
+        return {
+            both.left.key: both.right.key
+            async for both in sides
+            if both.left is not None and both.right is not None and both.left.key.startswith(source)
+        }
+
+
+async def _move(planner: Planner, pair: KeyValue, name: bytes, waiting: dict[bytes, bytes]) -> None:
+    """Give a key a free name. The key that waits for its old name moves in the same transaction, and so on."""
+    chain = [KeyDifference(name, None, pair)]
+    while pair.key in waiting and (planner.leases.live or not pair.lease):
+        (follower,) = (await read_keys(planner.channel, [waiting.pop(pair.key)], planner.plan.revision)).values()
+        if follower.lease and not planner.leases.live:
+            planner.plan.omit(follower.key, OmissionReason.LIVE_LEASE)
+            break
+        chain.append(KeyDifference(pair.key, pair, follower))
+        pair = follower
+    await _set_together(planner, *chain, KeyDifference(pair.key, pair, None))
+
+
 async def _set_together(planner: Planner, *differences: KeyDifference) -> None:
     """Set several keys to the ``right`` sides of their differences, all or none. The keys include their prefixes.
 
     So a key that moves is never under both names, or under neither.
     """
-    decisions = [
-        await planner.decide(difference.key, difference.left, difference.right, is_own_lease=True)
-        for difference in differences
-    ]
-    reasons = [decision for decision in decisions if isinstance(decision, OmissionReason)]
-    changes = [decision for decision in decisions if isinstance(decision, PlannedChange)]
+    reasons, changes = [], []
+    for difference in differences:
+        # A key that moves to a name which another key leaves keeps its own lease, as if the name were free.
+        now = None if len(differences) > 1 and difference.right is not None else difference.left
+        decision = await planner.decide(difference.key, now, difference.right, is_own_lease=True)
+        if isinstance(decision, PlannedChange):
+            changes.append(decision if now is difference.left else replace(decision, before=difference.left))
+        elif decision is not None:
+            reasons.append(decision)
     if reasons:
-        existing = next((difference for difference in differences if difference.left is not None), differences[0])
-        planner.plan.omit(existing.key, reasons[0])
+        existing = [difference.key for difference in differences if difference.left is not None]
+        _omit_all(planner, existing or [differences[0].key], reasons[0])
     elif changes:
         planner.add(*changes)
 

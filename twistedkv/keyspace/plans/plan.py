@@ -48,6 +48,12 @@ class PlannedChange:
         return KeyAction.DELETE if self.after is None else KeyAction.CHANGE
 
     @property
+    def new_lease(self) -> int:
+        """The lease to which the change attaches the key; 0 if it needs none, or already has it."""
+        lease = 0 if self.after is None else self.after.lease
+        return 0 if self.before is not None and self.before.lease == lease else lease
+
+    @property
     def size_bytes(self) -> int:
         """The size of the key and of both values."""
         before_bytes = 0 if self.before is None else self.before.ByteSize()
@@ -106,7 +112,7 @@ class Plan:
         warning_count: the number of all values that the plan would break.
         kept: the keys that an import leaves although its file lacks them, by their folder.
         shared_folders: the folders in which the import has found a key of its file.
-        partners: maps the old name of each key that moves to its new name, and the new name to the old one.
+        partners: for the old and the new name of each key that moves, all names that change with it, in order.
         kept_leases: the leases of the keys that get another value and keep their lease.
         ends_s: the expiry times of the keys that get a new lease; see :class:`ExpiringKey`.
         parts: the units of each transaction.
@@ -122,7 +128,7 @@ class Plan:
     kept: dict[bytes, OmittedKeys] = field(default_factory=dict)
     shared_folders: set[bytes] = field(default_factory=set)
     units: AtomicUnits = field(default_factory=AtomicUnits)
-    partners: dict[bytes, bytes] = field(default_factory=dict)
+    partners: dict[bytes, tuple[bytes, ...]] = field(default_factory=dict)
     kept_leases: dict[bytes, int] = field(default_factory=dict)
     ends_s: dict[bytes, int] = field(default_factory=dict)
     parts: Sequence[range] = ()
@@ -133,8 +139,8 @@ class Plan:
 
     @property
     def count(self) -> int:
-        """The number of keys that change."""
-        return self.counts.total()
+        """The number of keys that change. A key that moves counts once."""
+        return self.counts.total() - (self.counts[KeyAction.DELETE] if self.partners else 0)
 
     @property
     def size_bytes(self) -> int:
@@ -145,7 +151,7 @@ class Plan:
     def place(self) -> bytes:
         """The only key that changes, or else the deepest folder that contains all; empty if there is none."""
         common = self._common or b""
-        return common if self.count == 1 else common[: common.rfind(b"/") + 1]
+        return common if self.counts.total() == 1 else common[: common.rfind(b"/") + 1]
 
     def note(self, change: PlannedChange) -> None:
         """Count a change, and keep it for the preview if it is among the first."""
@@ -168,10 +174,10 @@ class Plan:
         while not change.key.startswith(self._common):
             self._common = self._common[: self._common.rfind(b"/", 0, -1) + 1]
 
-    def pair(self, one: bytes, other: bytes) -> None:
-        """Note the two names of a key that moves."""
-        self.partners |= {one: other, other: one}
-        self._entries_bytes += len(one) + len(other) + 2 * ENTRY_BYTES
+    def link(self, *names: bytes) -> None:
+        """Note the names of a move: those of one key, or of several keys of which each takes the name of the next."""
+        self.partners |= dict.fromkeys(names, tuple(sorted(names)))
+        self._entries_bytes += sum(map(len, names)) + len(names) * ENTRY_BYTES
 
     def warn(self, key: bytes, warning: str) -> None:
         """Count a value that the plan would break."""

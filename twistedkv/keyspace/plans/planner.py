@@ -54,7 +54,7 @@ class LeasePolicy:
 
 @dataclass(frozen=True, slots=True)
 class _Unit:
-    """A change, or the two changes of a move, that the server has not been asked about yet.
+    """A change, or the changes of a move, that the server has not been asked about yet.
 
     Attributes:
         is_next: whether the unit deletes the key that directly follows the key of the previous unit.
@@ -175,7 +175,7 @@ class Planner:
         )
 
     def add(self, *changes: PlannedChange) -> None:
-        """Add a change, or the two changes of a move, which happen together or not at all.
+        """Add a change, or the changes of a move, which happen together or not at all.
 
         They reach the plan and ``on_change`` in :meth:`advance` or :meth:`finish`, if the server would accept them.
         """
@@ -244,17 +244,17 @@ class Planner:
         refused = await self.probe.unwritable([unit.changes[0].key for unit in units])
         refused |= await self.probe.unwritable([other.key for unit in units for other in unit.changes[1:]])
         attached = {
-            change.key: change.after.lease
+            change.key: change.new_lease
             for unit in units
             for change in unit.changes
-            if change.before is None and change.after is not None and change.after.lease and change.key not in refused
+            if change.new_lease and change.key not in refused
         }
         unusable = await self.probe.unusable({lease: key for key, lease in attached.items()})
         refused |= {key for key, lease in attached.items() if lease in unusable}
         permitted = []
         for unit in units:
             if refused and any(change.key in refused for change in unit.changes):
-                self.plan.omit(unit.name, OmissionReason.FORBIDDEN)
+                self._omit(unit, OmissionReason.FORBIDDEN)
             else:
                 permitted.append(unit)
         return permitted
@@ -265,14 +265,18 @@ class Planner:
         max_bytes = await self.probe.largest_fitting(set(map(len, requests)), units[0].name) if units else 0
         for unit, request in zip(units, requests, strict=True):
             if len(request) > max_bytes:
-                self.plan.omit(unit.name, OmissionReason.TOO_LARGE)
+                self._omit(unit, OmissionReason.TOO_LARGE)
                 continue
             self.plan.units.add(request)
             for change in unit.changes:
                 self._note(change)
                 await self._pause_after_check(change)
             if len(unit.changes) > 1:
-                self.plan.pair(*(change.key for change in unit.changes))
+                self.plan.link(*(change.key for change in unit.changes))
+
+    def _omit(self, unit: _Unit, reason: OmissionReason) -> None:
+        for key in [change.key for change in unit.changes if change.before is not None] or [unit.name]:
+            self.plan.omit(key, reason)
 
     def _add_runs(self, units: Sequence[_Unit]) -> None:
         """Add deletions. A condition fails if a key in its range was changed or created since the plan's revision."""
@@ -352,7 +356,7 @@ def _write(change: PlannedChange, operation: pb.RequestOp) -> None:
     put.key, put.value = change.key, change.after.value
     if change.end_s:
         put.lease = _SOME_LEASE
-    elif change.before is not None and change.after.lease:
+    elif change.after.lease and not change.new_lease:
         put.ignore_lease = True  # Naming the lease would need the permission for all of its keys.
     else:
         put.lease = change.after.lease

@@ -68,7 +68,7 @@ class ByteSpool:
 
 
 class AtomicUnits:
-    """The parts of a plan that no transaction may split: a change, the two changes of a move, or a run of deletions.
+    """The parts of a plan that no transaction may split: a change, the changes of a move, or a run of deletions.
 
     Each is a serialized TxnRequest with its conditions, and so is a sequence of them. As messages, they would take
     2 kB each.

@@ -2,15 +2,19 @@
 
 import io
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
+from twistedkv.console.actions.plans.planning import PlanRequest
+from twistedkv.console.encoding import base64_of
+from twistedkv.console.history.deletions import common_prefix, folder_of
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, RPCError
 from twistedkv.files.decoding import is_text_encoding
 from twistedkv.keyspace.formats import FORMATS
-from twistedkv.keyspace.parsing import RecordError, Warn
+from twistedkv.keyspace.layers import FileEntry
+from twistedkv.keyspace.parsing import RecordError
 from twistedkv.keyspace.plans.kinds import ImportScope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
 from twistedkv.keyspace.plans.planner import Planner
@@ -25,16 +29,32 @@ _RECORD_OVERHEAD_BYTES: Final = 300  # The memory that Python needs for a record
 
 
 async def plan_upload(
-    planner: Planner, session: ConsoleSession, source: ImportSource, content: bytes, reserve: Callable[[int], None]
+    planner: Planner, session: ConsoleSession, source: ImportSource, content: bytes, request: PlanRequest
 ) -> Plan:
-    """The plan that imports a file. Its warnings say where the stored keys will differ from the file."""
+    """The plan that imports a file. Its warnings say where the stored keys will differ from the file.
+
+    If the file is an export, the preview gets the deepest folder that contains all its keys, as ``exported``.
+    """
+    common: bytes | None = None
+
+    def noting_folder(entries: Iterable[FileEntry]) -> Iterator[FileEntry]:
+        nonlocal common
+        for entry in entries:
+            key = b"" if entry.whole else entry.record.key
+            if common is None or not key.startswith(common):
+                common = folder_of(key if common is None else common_prefix(common, key))
+            yield entry
+
     notes: deque[str] = deque(maxlen=MAX_NAMED)
     scope = ImportScope(source.new if source.new.endswith(b"/") else b"")
     try:
         _check(source)
-        plan = await plan_import(planner, _read_upload(session, source, content, reserve, notes.append), scope)
+        request.reserve(2 * len(content))  # The decoded text is a second copy.
+        records = source.renamed(noting_folder(source.entries(io.BytesIO(content), notes.append)))
+        plan = await plan_import(planner, _read_upload(session, records, request.reserve), scope)
     except RecordError as error:
         raise RPCError(Code.INVALID_ARGUMENT, f"cannot import {source.name}: {error}") from None
+    request.facts["exported"] = base64_of(common or b"")
     if notes:
         plan.warn(source.name.encode(errors="replace"), "; ".join(notes))
     for folder, kept in plan.kept.items():
@@ -57,15 +77,14 @@ def _check(source: ImportSource) -> None:
 
 
 async def _read_upload(
-    session: ConsoleSession, source: ImportSource, content: bytes, reserve: Callable[[int], None], warn: Warn
+    session: ConsoleSession, records: Iterator[KeyValue], reserve: Callable[[int], None]
 ) -> AsyncGenerator[Sequence[KeyValue]]:
     """The records of a file with their new names, in batches. They are parsed in a thread.
 
     Args:
         reserve: gets the memory that each batch needs. A small YAML file can stand for a lot of data.
     """
-    reserve(2 * len(content))  # The decoded text is a second copy.
-    next_batch = partial(_next_batch, source.records(io.BytesIO(content), warn))
+    next_batch = partial(_next_batch, records)
     while batch := await session.resources.in_thread(session.channel.reactor, next_batch):
         reserve(sum(map(_size_of, batch)))
         yield batch

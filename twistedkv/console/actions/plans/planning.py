@@ -38,12 +38,16 @@ class PlanRequest:
     Args:
         parameters: ``isPreview``, ``liveLeases``, ``endedLeases``, and the ``message`` if it is no preview.
 
+    Attributes:
+        facts: further fields for the preview, which are added while the plan is made.
+
     Raises:
         ReadOnlyError: the session may only read.
     """
 
     def __init__(self, session: ConsoleSession, parameters: Mapping[str, Any]) -> None:
         session.check_may_change()
+        self.facts: dict[str, object] = {}
         self._session = session
         self._is_preview = parameter_of(parameters, "isPreview", bool, default=False)
         self._message = bytes_of(parameters, "message", "")
@@ -109,8 +113,9 @@ class PlanRequest:
         session = self._session
         try:
             plan = await self._make_or_advise(make, source_revision)
+            subject = subject.fitted_to(plan)
             preview = await describe_plan(session, subject, plan) if self._is_preview else {}
-            return {**preview, "plan": session.jobs.keep(subject, plan, self._claim)}
+            return {**preview, **self.facts, "plan": session.jobs.keep(subject, plan, self._claim)}
         except BaseException:
             self._budget.release(self._claim)
             raise

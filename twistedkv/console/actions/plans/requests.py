@@ -11,6 +11,7 @@ from typing import Any
 from twistedkv.console.actions.folders import is_shown
 from twistedkv.console.actions.plans.importing import plan_upload
 from twistedkv.console.actions.plans.planning import PlanRequest, SourceRevision
+from twistedkv.console.actions.refusals import naming_refused
 from twistedkv.console.actions.textmatch import words_of
 from twistedkv.console.encoding import bytes_list_of, bytes_of, number_of, objects_of, parameter_of
 from twistedkv.console.jobs.job import JobKind, JobSubject
@@ -37,24 +38,27 @@ def restore_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> Line
         )
     if revision:
         raise RPCError(Code.INVALID_ARGUMENT, "keys can be copied from another folder only as they are now")
-    return request.lines(
+    lines = request.lines(
         JobSubject(JobKind.COPY), lambda planner: kinds.plan_copy_over(planner, other, prefix, selection)
     )
+    return naming_refused(session, lines, prefix, other)
 
 
 def bring_back(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Create the keys below ``prefix`` that existed at ``revision``, and are missing now.
 
-    Without ``names``, the ``lastRevision`` of a deletion leaves out the keys that were deleted after it.
+    Without ``names``, the ``lastRevision`` of a deletion leaves out the keys that were deleted after it. With
+    ``replaces``, those that were created again get their former values.
     """
     request = PlanRequest(session, parameters)
     prefix, revision = bytes_of(parameters, "prefix"), number_of(parameters, "revision")
     selection = _selection_of(parameters)
     subject, source_revision = JobSubject(JobKind.BRING_BACK), _source_revision_of(revision, prefix, selection)
     gone_at = number_of(parameters, "lastRevision", 0) if selection.names is None else 0
+    replaces = parameter_of(parameters, "replaces", bool, default=False)
     return request.lines(
         subject,
-        lambda planner: kinds.plan_bring_back(planner, prefix, revision, selection, gone_at=gone_at),
+        lambda planner: kinds.plan_bring_back(planner, prefix, revision, selection, gone_at=gone_at, replaces=replaces),
         source_revision,
     )
 
@@ -71,12 +75,15 @@ def import_file(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines
         encoding=parameter_of(parameters, "encoding", str, "") or "UTF-8",
     )
     return request.lines(
-        JobSubject(JobKind.IMPORT), lambda planner: plan_upload(planner, session, source, content, request.reserve)
+        JobSubject(JobKind.IMPORT), lambda planner: plan_upload(planner, session, source, content, request)
     )
 
 
 def copy_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
-    """Copy the key ``from`` to ``to``, or with ``isLevel`` all keys with that prefix. ``moves`` renames them."""
+    """Copy the key ``from`` to ``to``, or with ``isLevel`` all keys with that prefix. ``moves`` renames them.
+
+    With a ``revision``, the keys are copied as they were then.
+    """
     request = PlanRequest(session, parameters)
     source, target = bytes_of(parameters, "from"), bytes_of(parameters, "to")
     selection = EVERYTHING if parameter_of(parameters, "isLevel", bool, default=False) else ONLY_THE_KEY
@@ -84,7 +91,13 @@ def copy_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     if not target:
         raise RPCError(Code.INVALID_ARGUMENT, "the new name is empty")
     subject = JobSubject(JobKind.RENAME if moves else JobKind.COPY, source=source, target=target)
-    return request.lines(subject, lambda planner: kinds.plan_copy(planner, source, target, selection, moves=moves))
+    revision = number_of(parameters, "revision", 0)
+    lines = request.lines(
+        subject,
+        lambda planner: kinds.plan_copy(planner, source, target, selection, moves=moves, revision=revision),
+        SourceRevision(revision, source) if revision else None,
+    )
+    return naming_refused(session, lines, target, source)
 
 
 def delete_level(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:

@@ -3,7 +3,7 @@ import { useRef, useState } from "preact/hooks";
 import { useKeyRights } from "../keys/rights.js";
 import { Searched, useSearch } from "../overview/earlier.js";
 import { addressBefore, when } from "../overview/live.js";
-import { confirmPlan } from "../plans/confirm.js";
+import { askAbout } from "../plans/confirm.js";
 import { useJobs } from "../plans/jobs.js";
 import { keyLabel } from "../shared/bytes.js";
 import { html } from "../shared/html.js";
@@ -28,8 +28,15 @@ export function Deleted({ prefix, onChange }) {
     const { name, count, revision, lastRevision, names, isBack, isCut } = deletion;
     const before = Number(revision) - 1;
     const label = `${keyLabel(name) || "several folders"}${count > 1 ? `, ${countLabel(count, "key")}` : ""}`;
-    const parameters = { prefix: deletion.prefix, revision: String(before), lastRevision, names };
-    const bringBack = () => confirmPlan("bring-back", parameters, `Restore ${keyLabel(name) || "deleted keys"}`);
+    const parameters = { prefix: deletion.prefix, revision: String(before), lastRevision, names, replaces: true };
+    /** @param {import("../plans/confirm.js").FieldProperties<"bring-back">} properties */
+    const Fields = ({ onChange }) => {
+      /** @param {EventAt<HTMLInputElement>} event */
+      const toggle = (event) => onChange({ ...parameters, replaces: !event.currentTarget.checked });
+      return html`<label class="option"><input type="checkbox" onChange=${toggle} />Restore only missing keys</label>`;
+    };
+    const title = `Restore ${keyLabel(name) || "deleted keys"}`;
+    const bringBack = () => askAbout({ stream: "bring-back", parameters, title, Fields });
     /** The address may be the present one, so the link alone would do nothing. @param {Event} event */
     const look = (event) => {
       if (name !== prefix || count === 1) return;

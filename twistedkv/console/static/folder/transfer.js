@@ -28,10 +28,22 @@ export function exportFolder(prefix, revision) {
         parts.push(new Blob([line.text])); // which the browser may keep on its disk
         report(readingLabel(line));
       }
-      const name = keyLabel(prefix).match(/[\p{L}\p{N}_]+/gu) ?? ["keys"];
-      saveFile(`${name.join("-")}.${format.toLowerCase()}`, parts);
+      saveFile(`${exportName(keyLabel(prefix))}.${format.toLowerCase()}`, parts);
     },
   });
+}
+
+/** The name of a folder's export, without the extension. @param {string} folder */
+const exportName = (folder) => folder.match(/[\p{L}\p{N}_]+/gu)?.join("-") ?? "keys";
+
+/**
+ * The source folder to suggest for an export. The file does not record it, so each folder above its keys could be it.
+ * @param {string} deepest contains all keys of the file @param {string} fileName @param {string} destination
+ */
+function sourceOf(deepest, fileName, destination) {
+  const folders = [...deepest.matchAll(/\//g)].map(({ index }) => deepest.slice(0, index + 1));
+  const stem = fileName.split(/[ .(]/)[0];
+  return folders.find((each) => exportName(each) === stem) ?? folders.find((each) => each === destination) ?? deepest;
 }
 
 /** @param {{parameters: {prefix: string, revision: string}}} properties */
@@ -78,11 +90,13 @@ export function importFile(prefix) {
 }
 
 /** @param {import("../plans/confirm.js").FieldProperties<"import"> & {prefix: string}} properties */
-function ImportFields({ prefix, problem, onChange }) {
+function ImportFields({ prefix, plan, problem, onChange }) {
   const [chosen, setChosen] = useState(/** @type {File | undefined} */ (undefined));
   const [read, error] = useAnswer(async () => chosen && { chosen, content: await contentOf(chosen) }, [chosen]);
-  const [from, setFrom] = useState("");
+  const [typedFrom, setFrom] = useState(/** @type {string | null} */ (null));
   const [to, setTo] = useState(keyLabel(prefix));
+  const [exported, setExported] = useState("");
+  const from = typedFrom ?? (to && sourceOf(exported, chosen?.name ?? "", to));
   const [nested, setNested] = useState(""); // empty until the file needs a choice
   const [format, setFormat] = useState("");
   const [encoding, setEncoding] = useState("");
@@ -93,9 +107,17 @@ function ImportFields({ prefix, problem, onChange }) {
   useLayoutEffect(() => {
     if (problem.includes("--nested")) setNested(nested || "keys");
   }, [problem]);
+  useLayoutEffect(() => plan && setExported(keyLabel(plan.exported ?? "")), [plan]);
   /** @param {EventAt<HTMLInputElement>} event */
-  const choose = ({ currentTarget: { files } }) => {
-    setChosen(files?.[0]);
+  const choose = ({ currentTarget: field }) => {
+    const [picked] = field.files ?? [];
+    // A field reports no change if its file is chosen again, so it keeps only an empty file with the same name.
+    const shown = new DataTransfer();
+    if (picked) shown.items.add(new File([], picked.name));
+    field.files = shown.files;
+    setChosen(picked);
+    setExported("");
+    if (picked?.name === chosen?.name) return;
     setNested("");
     setFormat("");
     setEncoding("");
@@ -110,8 +132,8 @@ function ImportFields({ prefix, problem, onChange }) {
         <input value=${from} placeholder="the whole file" spellcheck=${false} onInput=${withValue(setFrom)} />
       </label>
     </div>
-    <p class="muted">Each key is the destination plus a name in the file.
-      To restore an export, clear the destination.</p>
+    <p class="muted">The destination replaces the source folder in each name.
+      If both are empty, the keys keep their names.</p>
     <div class="pair">
       <label>Format<select value=${format} onChange=${withValue(setFormat)}>
         <option value="">by the file's name</option>${FORMATS.map((each) => html`<option>${each}</option>`)}

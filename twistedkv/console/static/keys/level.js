@@ -83,9 +83,10 @@ export function LevelDetail({ name, rights, start }) {
   const otherPrefix = otherLabel ? typedKey(otherLabel.endsWith("/") ? otherLabel : `${otherLabel}/`) : name;
   const count = name ? (size?.count ?? 0) : 0; // all keys cannot be copied or deleted
   const bytes = size && `${size.isExact ? "" : "about "}${sizeLabel(size.bytes)}`;
-  const mayCopy = count > 0 && rights.mayChangeSome();
+  const isNow = revision === 0; // the past can be copied, but not changed
+  const mayCopy = (isNow ? count > 0 : name !== "") && rights.mayChangeSome();
   const mayAdd = rights.mayChangeSome(name);
-  const mayRemove = count > 0 && rights.mayChange(name, prefixEnd(name));
+  const mayRemove = isNow && count > 0 && rights.mayChange(name, prefixEnd(name));
   /** Open a panel, or close the one that is open. @param {"time" | "history" | "compare"} chosen */
   const toggle = (chosen, at = 0) => {
     setRevision(at);
@@ -97,9 +98,9 @@ export function LevelDetail({ name, rights, start }) {
   const rarer = [
     { label: "Watch changes", icon: "pulse", act: watch },
     { label: "Export", icon: "download", act: () => exportFolder(name, revision) },
-    mayAdd && { label: "Import", icon: "upload", act: () => importFile(name) },
-    mayCopy && { label: "Copy to…", icon: "copyTo", act: () => copyKeys(name, false, count) },
-    mayRemove && { label: "Rename", icon: "rename", act: () => copyKeys(name, true, count) },
+    isNow && mayAdd && { label: "Import", icon: "upload", act: () => importFile(name) },
+    mayCopy && { label: "Copy to…", icon: "copyTo", act: () => copyKeys(name, false, true, revision) },
+    mayRemove && { label: "Rename", icon: "rename", act: () => copyKeys(name, true, true) },
     mayRemove && { label: "Delete", icon: "trash", act: () => deleteLevel(name), isDangerous: true },
   ];
   /** @param {string} prefix @param {number} at */
@@ -146,12 +147,17 @@ function tool(name, label, act, isExpanded) {
 }
 
 /**
- * A field for the folder to compare with. It suggests those beside this one, and begins with the first.
+ * A field for the folder to compare with. It suggests those beside this one, and begins with the first. A user who may
+ * not list these gets the own folders.
  * @param {{name: string, other: string, onChange: (other: string | ((typed: string) => string)) => void}} properties
  */
 function OtherFolder({ name, other, onChange }) {
   const [siblings = []] = useAnswer(async (signal) => {
-    const { entries } = await ask("level", { prefix: btoa(levelOf(atob(name).slice(0, -1))), flat: false }, signal);
+    const list = (/** @type {string} */ prefix) => ask("level", { prefix, flat: false }, signal);
+    const top = await list("");
+    const parent = levelOf(atob(name).slice(0, -1));
+    const mayList = !top.isRestricted || top.entries.some((each) => each.isLevel && parent.startsWith(atob(each.name)));
+    const { entries } = parent && mayList ? await list(btoa(parent)) : top;
     const found = entries.filter((each) => each.isLevel && each.name !== name).map((each) => keyLabel(each.name));
     if (!signal.aborted) onChange((typed) => typed || (found[0] ?? ""));
     return found;

@@ -4,9 +4,12 @@ import { call } from "../server/api.js";
 import { addressOf, fromText, keyLabel, typedKey } from "../shared/bytes.js";
 import { confirm, MessageField } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
+import { countLabel } from "../shared/labels.js";
 import { looksSecret } from "../shared/secrets.js";
 import { changeIfUnchanged } from "./changing.js";
+import { cellDrafts, useDraftNames } from "./drafts.js";
 
+const NAMED = 5; // keys with unsaved edits
 const RECOVERY = "You can undo this until the history is compacted.";
 
 /** @param {string} name base64 */
@@ -29,30 +32,47 @@ export async function createKey(start) {
       const name = typedKey(fields.name);
       const lease = fields.ttl ? (await call("lease/grant", { TTL: fields.ttl })).ID : undefined;
       const edit = { name, value: fromText(fields.value), revision: "0", lease };
-      const isCreated = await changeIfUnchanged([edit], `Created ${keyLabel(name)}.`, fields.message);
-      if (!isCreated) throw new Error("This key already exists.");
+      try {
+        const isCreated = await changeIfUnchanged([edit], `Created ${keyLabel(name)}.`, fields.message);
+        if (!isCreated) throw new Error("This key already exists.");
+      } catch (failure) {
+        if (lease) await revokeIfUnused(lease).catch(() => {}); // it then ends by itself
+        throw failure;
+      }
       go(name);
     },
   });
 }
 
+/** After a lost response, the lease may have its key, which must stay. @param {string} ID */
+async function revokeIfUnused(ID) {
+  if (!(await call("lease/timetolive", { ID, keys: true })).keys?.length) await call("lease/revoke", { ID });
+}
+
 /**
- * Copy or rename (`moves`) a key, or a level if it has a `count` of keys.
+ * Copy or rename (`moves`) a key or a level. A copy takes the keys as they were at `revision`, unless that is 0.
  * @param {string} name base64
  * @param {boolean} moves
  */
-export async function copyKeys(name, moves, count = 0) {
-  const isLevel = count > 0;
+export async function copyKeys(name, moves, isLevel = false, revision = 0) {
   const [label, address] = [keyLabel(name), location.hash];
   const verb = moves ? "Rename" : "Copy";
   let target = name;
   /** @param {import("../plans/confirm.js").FieldProperties<"copy">} properties */
   const Fields = ({ onChange }) => {
+    const edited = [...new Set([...useDraftNames(), ...cellDrafts.keys()])].filter((each) =>
+      isLevel ? atob(each).startsWith(atob(name)) : each === name,
+    );
+    if (moves && edited.length) {
+      const more = edited.length > NAMED ? ` and ${countLabel(edited.length - NAMED, "more key")}` : "";
+      return html`<p class="error" role="alert">
+        First save or discard your edits of ${edited.slice(0, NAMED).map(keyLabel).join(", ")}${more}.</p>`;
+    }
     /** @param {string} text */
     const type = (text) => {
       // Without the separator, "a/b" would become "cb" if somebody renames "a/" to "c".
       target = typedKey(isLevel && !text.endsWith("/") ? `${text}/` : text);
-      onChange(text && target !== name ? { from: name, to: target, isLevel, moves } : null);
+      onChange(text && target !== name ? { from: name, to: target, isLevel, moves, revision: String(revision) } : null);
     };
     return html`<label>New name
       <input name="name" defaultValue=${label} required spellcheck=${false} autofocus onInput=${withValue(type)} />
@@ -61,7 +81,7 @@ export async function copyKeys(name, moves, count = 0) {
   const made = await askAbout({
     stream: "copy",
     parameters: null,
-    title: `${verb} ${label}`,
+    title: `${verb} ${label}${revision ? ` as of revision ${revision}` : ""}`,
     verb,
     about: "Existing keys are not replaced.",
     Fields,
@@ -89,7 +109,6 @@ export async function deleteLevel(name) {
     parameters: { prefix: name },
     title: `Delete the keys in ${keyLabel(name)}?`,
     about: RECOVERY,
-    prefix: keyLabel(name),
   });
   if (made?.state === "done" && !made.omitted.length && location.hash === address) go("");
 }

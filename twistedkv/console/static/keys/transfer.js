@@ -74,7 +74,7 @@ export async function upload({ key, value: old = "", mod_revision: revision }, f
         throw new Error(`${tooLarge} The server's option --max-request-bytes sets the limit; its default is 1.5 MiB.`);
       });
       if (!isSaved)
-        throw new Error("Not saved: someone else has changed the key. Cancel and review its current value.");
+        throw new Error("Not saved: the key has changed in the meantime. Cancel and review its current value.");
     },
   });
 }

@@ -2,14 +2,18 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { follow } from "../server/api.js";
 import { messageOf } from "../server/request.js";
+import { keyLabel } from "../shared/bytes.js";
 import { MessageField, notify, showDialog } from "../shared/dialogs.js";
 import { fieldsOf, focusOn, html } from "../shared/html.js";
 import { apply, dismiss, jobLabel, show, stop, useJobs } from "./jobs.js";
 import { Changes, Counts, LeftOut, Warning, Warnings } from "./preview.js";
-import { actionLabel, changesOf, mayHaveChanged, progressLabel, readingLabel, sentence } from "./words.js";
+import { actionLabel, changesOf, lossesOf, mayHaveChanged, progressLabel, readingLabel, sentence } from "./words.js";
 
 const SETTLE_MS = 250; // without typing, before the server is asked; an import sends the whole file each time
-const CAREFUL = 100; // to delete more keys than this, the user has to type their prefix
+const CAREFUL = 100; // to delete more keys than this, the user has to type a confirmation
+
+/** What the user has to type to apply a plan; empty if a click is enough. @param {server.Plan} plan */
+export const confirmationOf = (plan) => (lossesOf(plan) > CAREFUL ? keyLabel(plan.place) || "delete" : "");
 
 /** @typedef {"restore" | "bring-back" | "import" | "copy" | "delete-level" | "edit" | "undo"} Stream */
 
@@ -34,7 +38,6 @@ const VERBS = {
  * @property {Markup} [about] what the plan itself does not say
  * @property {(properties: FieldProperties<Name>) => Markup} [Fields]
  * @property {(signal: AbortSignal) => Promise<string>} [warn] may add a warning to each plan
- * @property {string} [prefix] has to be typed if the plan deletes many keys
  * @property {boolean} [hidesValues] they come from keys whose names suggest secrets
  * @property {(made: server.Made) => string} [describe] replaces the usual message of success
  */
@@ -43,21 +46,13 @@ const VERBS = {
  * @template {Stream} Name
  * @typedef {object} FieldProperties
  * @property {(parameters: server.Streams[Name][0] | null) => void} onChange
+ * @property {server.Plan} [plan] for the last parameters
  * @property {string} problem why there is no plan for the last parameters
  */
 
 /**
  * Show what a stream would change, and change it if the user confirms.
- * @template {Stream} Name
- * @param {Name} stream @param {server.Streams[Name][0]} parameters @param {string} title
- * @returns {Promise<boolean>} whether something was changed
- */
-export async function confirmPlan(stream, parameters, title) {
-  return Boolean(await askAbout({ stream, parameters, title }));
-}
-
-/**
- * The same with all options. If the user closes the dialog, a running job goes on, and this waits for its end.
+ * If the user closes the dialog, a running job goes on, and this waits for its end.
  * @template {Stream} Name
  * @param {Question<Name>} question
  * @returns {Promise<server.Made | null>} the last job that has changed something
@@ -109,7 +104,7 @@ function usePreview(stream, request, warn) {
 }
 
 /** @param {Question & {onStart: (job: Promise<server.Made>) => void, close: () => void}} properties */
-function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, prefix, onStart, close, ...options }) {
+function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, onStart, close, ...options }) {
   const dialog = useRef(/** @type {HTMLDialogElement | null} */ (null));
   const [request, setRequest] = useState(/** @type {Request} */ ({ parameters, leases: {} }));
   const { plan, current, isReady, warning, reading, error } = usePreview(stream, request, warn);
@@ -120,7 +115,7 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
   const isSpent = attempt !== null && attempt.plan === current?.plan; // a plan is applied at most once
   const problem = error || (isSpent && attempt.problem) || "";
   const mayApply = current !== undefined && changesOf(current) > 0 && !isSpent && !isRunning;
-  const needsPrefix = prefix !== undefined && plan !== undefined && plan.deleted > CAREFUL;
+  const prefix = plan ? confirmationOf(plan) : "";
   useLayoutEffect(() => dialog.current?.showModal(), []);
   useLayoutEffect(() => {
     // The button that had the focus may be gone or disabled. A second Enter must not stop the job or apply a plan.
@@ -143,7 +138,7 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
     try {
       const made = await running;
       if (made.state === "done") return dialog.current?.close();
-      if (!mayHaveChanged(made) && dialog.current?.open) dismiss(made);
+      if (dialog.current?.open) (mayHaveChanged(made) ? show : dismiss)({ ...made, isSeen: true });
       note({ problem: made.problem || jobLabel(made) });
     } catch (failure) {
       if (dialog.current?.open) note({ problem: messageOf(failure) });
@@ -155,7 +150,7 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
     event.preventDefault();
     if (!mayApply) return;
     const fields = fieldsOf(event.currentTarget);
-    const isWrong = needsPrefix && fields.prefix !== prefix;
+    const isWrong = prefix !== "" && fields.prefix !== prefix;
     setMistyped(isWrong);
     if (!isWrong) run(current, fields.message);
   };
@@ -181,9 +176,9 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
         ${
           Fields &&
           html`<fieldset disabled=${isRunning}>
-          <${Fields} onChange=${onFields} problem=${error} /></fieldset>`
+          <${Fields} onChange=${onFields} plan=${current} problem=${error} /></fieldset>`
         }
-        <p class="plan-state" role="status" tabindex="-1" autofocus=${!Fields}>${state()}</p>
+        <p class="plan-state" role="status" tabindex="-1" autofocus=${parameters !== null}>${state()}</p>
         ${warning && html`<${Warning}>${warning}<//>`}
         ${
           plan &&
@@ -196,12 +191,12 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
       </div>
       <${MessageField} disabled=${isRunning} />
       ${
-        needsPrefix &&
+        prefix &&
         html`<label hidden=${isRunning}>Type <code>${prefix}</code> to confirm
           <input name="prefix" required spellcheck=${false} autocomplete="off" autocapitalize="off" />
         </label>`
       }
-      ${isMistyped && needsPrefix && html`<p class="error" role="alert">Type exactly ${prefix} to confirm.</p>`}
+      ${isMistyped && prefix && html`<p class="error" role="alert">Type exactly ${prefix} to confirm.</p>`}
       ${problem && html`<p class="error" role="alert">${withCommands(sentence(problem))}</p>`}
       ${isRunning && job && html`<${JobProgress} job=${job} />`}
       <div class="actions">

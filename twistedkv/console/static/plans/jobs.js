@@ -10,11 +10,12 @@ const RETRY_MS = 1000;
 const UNKNOWN = "Check which keys were changed.";
 
 /**
- * A job as this page knows it. `text` replaces the usual message when the job is done.
- * @typedef {server.Made & {text?: string, isStopping?: boolean, isOutOfReach?: boolean}} Job
+ * A job as this page knows it. `text` replaces the usual message when the job is done. `isSeen` if a dialog has
+ * shown its problem.
+ * @typedef {server.Made & {text?: string, isStopping?: boolean, isOutOfReach?: boolean, isSeen?: boolean}} Job
  */
 
-/** The jobs that have a message: those that are running, and the last one that has ended. @type {Map<string, Job>} */
+/** The jobs that have a message: running ones, failed ones, and the last one that has ended. @type {Map<string, Job>} */
 const jobs = new Map();
 /** @type {Set<() => void>} */
 const listeners = new Set();
@@ -42,7 +43,9 @@ export function dismiss({ job }) {
 /** Show the news of a job. @param {Job} news */
 export function show(news) {
   if (news.state !== "running" && mayHaveChanged(news)) {
-    for (const each of jobs.values()) if (each.state !== "running") jobs.delete(each.job);
+    for (const { job, state, problem, isSeen } of jobs.values()) {
+      if (state !== "running" && (!problem || isSeen || job === news.undoes)) jobs.delete(job);
+    }
   }
   jobs.set(news.job, { ...jobs.get(news.job), ...news });
   for (const listener of listeners) listener();

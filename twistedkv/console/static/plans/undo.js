@@ -8,7 +8,7 @@ import { html } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
 import { useShortcut } from "../shared/shortcuts.js";
 import { loadStyles } from "../shared/styles.js";
-import { askAbout, JobProgress, StopButton } from "./confirm.js";
+import { askAbout, confirmationOf, JobProgress, StopButton } from "./confirm.js";
 import { apply, dismiss, jobLabel, resumeJobs, useJobs } from "./jobs.js";
 import {
   ageLabel,
@@ -54,12 +54,12 @@ async function previewLastUndo() {
 }
 
 /**
- * Undo or redo a job at once if all of it can be taken back as it was, and otherwise show the preview.
+ * Undo or redo a job at once if all of it can be taken back, and few keys are deleted. Otherwise show the preview.
  * @param {server.Made} made @param {(text: string) => void} report @param {AbortSignal} signal ends the reading
  */
 async function reverse(made, report, signal) {
   const plan = await planReversal(made, report, signal).catch(() => null); // the preview will show the error
-  if (plan && changesOf(plan) > 0 && !plan.omitted.length) {
+  if (plan && changesOf(plan) > 0 && !plan.omitted.length && !confirmationOf(plan)) {
     dismiss(made);
     await apply(plan);
   } else {

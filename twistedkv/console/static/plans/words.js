@@ -10,6 +10,7 @@ export const KINDS = {
   delete: { verb: "Delete", running: "Deleting", done: "Deleted", noun: "deletion" },
   import: { verb: "Import", running: "Importing", done: "Imported", noun: "import" },
   save: { verb: "Save", running: "Saving", done: "Saved", noun: "edit" },
+  update: { verb: "Update", running: "Updating", done: "Updated", noun: "update" },
   "bring-back": { verb: "Restore", running: "Restoring", done: "Restored", noun: "restore" },
 };
 const UNDO = { verb: "Undo", running: "Undoing", done: "Undid" };
@@ -20,7 +21,7 @@ export const REASONS = {
   "live-lease": "with a live lease, which a running program may hold",
   "had-lease": "whose lease no longer exists or belongs to another key",
   exists: "whose name is already taken",
-  "changed-since": "that someone has changed since",
+  "changed-since": "that changed again later",
   forbidden: "that you do not have permission to change",
   "too-large": "whose value is larger than the cluster allows",
 };
@@ -31,16 +32,16 @@ export const isUndo = ({ undone }) => undone % 2 === 1;
 /** @param {server.Subject} subject */
 const wordsOf = (subject) => (subject.undone ? (isUndo(subject) ? UNDO : REDO) : KINDS[subject.kind]);
 
-/** The server counts both names of a key that is renamed. @param {server.Subject} subject @param {number} changes */
-const keysOf = ({ kind }, changes) => (kind === "rename" ? Math.ceil(changes / 2) : changes);
+/** The number of keys that a plan deletes, and not only renames. @param {server.Plan} plan */
+export const lossesOf = ({ kind, deleted }) => (kind === "rename" ? 0 : deleted);
 
 /** The number of keys that a plan creates, changes or deletes. @param {server.Plan} plan */
 export const changesOf = (plan) => plan.created + plan.changed + plan.deleted;
 
 /** The button that applies a plan, such as "Delete 302 keys". @param {server.Plan} plan */
 export function actionLabel(plan) {
-  if (plan.kind === "copy" && !plan.undone && plan.deleted) return copyLabel(plan.created + plan.changed, plan.deleted);
-  const keys = countLabel(keysOf(plan, changesOf(plan)), "key");
+  if (plan.kind === "update" && !plan.undone) return copyLabel(plan.created + plan.changed, plan.deleted);
+  const keys = countLabel(plan.created + plan.changed + lossesOf(plan), "key");
   return `${wordsOf(plan).verb} ${plan.undone ? "for " : ""}${keys}`;
 }
 
@@ -58,14 +59,14 @@ export const mayHaveChanged = ({ done, isUncertain }) => done > 0 || isUncertain
 export const reversalOf = (made) => (isUndo(made) ? REDO : UNDO).verb;
 
 /** The number of keys that a job has changed, such as "302 keys". @param {server.Made} made */
-export const doneLabel = (made) => countLabel(keysOf(made, made.done), "key");
+export const doneLabel = (made) => countLabel(made.done, "key");
 
 /** Such as "prod/db", "302 keys in prod/" or "302 keys from test/ to prod/". @param {server.Made} made */
 function keysLabel(made) {
   const [place, from, to] = [made.place, made.from ?? "", made.to ?? ""].map(keyLabel);
-  const all = countLabel(keysOf(made, made.of), "key");
+  const all = countLabel(made.of, "key");
   const isPart = made.done < made.of && (made.done > 0 || !made.isUncertain);
-  const keys = isPart ? `${numberLabel(keysOf(made, made.done))} of ${all}` : all;
+  const keys = isPart ? `${numberLabel(made.done)} of ${all}` : all;
   if (to) return `${keys} from ${from} to ${to}`;
   if (made.of === 1) return place;
   return place ? `${keys} in ${place}` : keys;
@@ -84,8 +85,7 @@ export function madeLabel(made) {
 }
 
 /** Such as "50 of 300". @param {server.Made} made */
-export const progressLabel = (made) =>
-  `${numberLabel(keysOf(made, made.done))} of ${numberLabel(keysOf(made, made.of))}`;
+export const progressLabel = (made) => `${numberLabel(made.done)} of ${numberLabel(made.of)}`;
 
 /** @param {server.Omitted} omitted */
 export const omittedLabel = ({ count, reason }) => `${countLabel(count, "key")} ${REASONS[reason]}`;
