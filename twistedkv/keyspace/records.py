@@ -48,10 +48,6 @@ class ImportSource:
     format: str | None = None
     encoding: str = "UTF-8"
 
-    def records(self, file: BinaryIO, warn: Warn) -> Iterator[KeyValue]:
-        """The keys to import from one file; see :meth:`entries` and :meth:`renamed`."""
-        return self.renamed(self.entries(file, warn))
-
     def renamed(self, entries: Iterable[FileEntry]) -> Iterator[KeyValue]:
         """The keys to import, under their new names. Consul's flags follow their key, as agents store them."""
         for record, _, _, flags in entries:

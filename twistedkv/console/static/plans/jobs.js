@@ -15,7 +15,7 @@ const UNKNOWN = "Check which keys were changed.";
  * @typedef {server.Made & {text?: string, isStopping?: boolean, isOutOfReach?: boolean, isSeen?: boolean}} Job
  */
 
-/** The jobs that have a message: running ones, failed ones, and the last one that has ended. @type {Map<string, Job>} */
+/** The jobs with a message: running ones, failed ones, and the last one that has ended. @type {Map<string, Job>} */
 const jobs = new Map();
 /** @type {Set<() => void>} */
 const listeners = new Set();
