@@ -218,7 +218,7 @@ class TransferTests(FolderCase):
         self.assertRaises(ValueError, json.loads, Path(path).read_text())
         self.choose("Import")
         self.dialog().get_by_label("File", exact=True).set_input_files(path)
-        expect(self.planned).to_have_text(["a/a/1", "a/a/2"])
+        expect(self.dialog().get_by_label("Source folder")).to_have_value("a/")
         self.dialog().get_by_label("Destination folder").fill("")
         expect(self.dialog()).to_contain_text("2 unchanged")
         self.dialog().get_by_label("Source folder").fill("a")

@@ -328,7 +328,8 @@ def _import_seeds() -> list[bytes]:
 def _read_import(data: bytes) -> None:
     for options in ({"nested": "keys"}, {"nested": "values"}, *({"format": name} for name in FORMATS)):
         with suppress(RecordError):
-            list(ImportSource(**options).records(io.BytesIO(data), lambda text: None))
+            source = ImportSource(**options)
+            list(source.renamed(source.entries(io.BytesIO(data), lambda text: None)))
 
 
 # --- command lines ---------------------------------------------------------------------------------------------------

@@ -15,7 +15,8 @@ def exported(export_format, pairs):
 
 def read(content, name="-", warn=lambda text: None, **options):
     data = content.encode() if isinstance(content, str) else content
-    return list(ImportSource(name, **options).records(io.BytesIO(data), warn))
+    source = ImportSource(name, **options)
+    return list(source.renamed(source.entries(io.BytesIO(data), warn)))
 
 
 def values(content, name="-", **options):

@@ -160,6 +160,17 @@ class DeletionTests(PastCase):
                 states.append(entry["isBack"])
             self.assertEqual((states, "names" in entry), ([False, False, True], limit == 10))
 
+    def test_is_not_back_with_another_value(self) -> None:
+        """A key that a program has written again is not the one that was lost."""
+        for limit in (10, 2):
+            self.patch(deletions, "MAX_NAMES", limit)
+            a, b, c = (f"{limit}/{name}" for name in "abc")
+            self.put(a, b, c)
+            self.delete(f"{limit}/")
+            self.put(a, c)
+            self.put(b, value=b"default")
+            self.assertFalse(self.search()["changes"][0]["isBack"])
+
     def test_is_back_without_later_deletions(self) -> None:
         """A key with the same prefix that was deleted later does not have to come back."""
         self.patch(deletions, "MAX_NAMES", 1)

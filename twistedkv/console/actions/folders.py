@@ -13,6 +13,7 @@ from twistedkv.client.kv.history import oldest_revision
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.times import TooEarlyError, known_times, revision_at
 from twistedkv.client.transport.channel import Channel
+from twistedkv.console.actions.refusals import naming_refused
 from twistedkv.console.actions.textmatch import matches, words_of
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, parameter_of
 from twistedkv.console.sessions import ConsoleSession
@@ -59,7 +60,8 @@ async def read_table(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
         found.sort(key=itemgetter(0), reverse=is_descending)
         del found[limit:]
 
-    async with aclosing(matching_keys(channel, left, right, words)) as keys:
+    folders = left.prefix, (right or left).prefix
+    async with aclosing(naming_refused(session, matching_keys(channel, left, right, words), *folders)) as keys:
         async for entry in keys:
             if not isinstance(entry, KeyDifference):
                 keep_first()

@@ -67,7 +67,7 @@ class RevertTests(ChangeCase):
         self.put("b", "2")
         user = Terminal(b"y\n", meanwhile=lambda: self.put("b", "3"))
         error = self.refusal("revert", "--prefix", "", f"--to={past}", stdin=user)
-        self.assertIn("somebody else has changed b", str(error))
+        self.assertIn("b has changed", str(error))
         self.assertEqual(self.data(), {"a": ("2", 0), "b": ("3", 0)})
 
     def test_question(self) -> None:

@@ -46,10 +46,15 @@ function useTree() {
  */
 function noKeys(isRestricted, create) {
   const title = isRestricted ? "You do not have permission to read any keys." : "This cluster has no keys yet.";
+  const importKeys = async () => (await import("../folder/transfer.js")).importFile("");
   return emptyState(
     "key",
     html`<p><strong>${title}</strong><br />Keys appear here as soon as a program writes them.</p>
-      ${create && html`<p><button class="primary" onClick=${create}>${icon("plus")}Create the first key</button></p>`}
+      ${
+        create &&
+        html`<p><button class="primary" onClick=${create}>${icon("plus")}Create the first key</button>
+        <button onClick=${importKeys}>${icon("upload")}Import</button></p>`
+      }
       <p>In a terminal: <code class="command">tkv put /config/theme dark</code></p>`,
   );
 }

@@ -51,10 +51,13 @@ declare namespace server {
   /** The parameters of each stream, and one of its lines. */
   interface Streams {
     apply: [{ plan: string; message: string }, Made];
-    "bring-back": [{ prefix: string; revision: string; lastRevision?: string; names?: string[] } & Planning, Line];
+    "bring-back": [
+      { prefix: string; revision: string; lastRevision?: string; names?: string[]; replaces: boolean } & Planning,
+      Line,
+    ];
     changes: [{ after?: string; earlier?: number }, Batch | { problem: string }];
     cluster: [Empty, Partial<Cluster> & { health: Health; samples: Sample[]; isComplete: boolean }];
-    copy: [{ from: string; to: string; isLevel: boolean; moves: boolean } & Planning, Line];
+    copy: [{ from: string; to: string; isLevel: boolean; moves: boolean; revision: string } & Planning, Line];
     defragment: [{ ids: string[] }, { id: string; size: number; newSize?: number }];
     "delete-level": [{ prefix: string } & Planning, Line];
     edit: [{ edits: Edit[]; message?: string } & Planning, Line];
@@ -126,7 +129,7 @@ declare namespace server {
   };
   type Reason = "live-lease" | "had-lease" | "exists" | "changed-since" | "forbidden" | "too-large";
   type Omitted = { reason: Reason; count: number; names: string[] };
-  type Kind = "revert" | "copy" | "rename" | "delete" | "import" | "save" | "bring-back";
+  type Kind = "revert" | "copy" | "rename" | "delete" | "import" | "save" | "update" | "bring-back";
   /** `undone` is 0 for a change, 1 for its undo, 2 for the redo, and so on. `place` is the only key, or a folder. */
   type Subject = { kind: Kind; undone: number; place: string; from?: string; to?: string };
   type Plan = Subject & {
@@ -140,6 +143,7 @@ declare namespace server {
     warnings: { name: string; text: string }[];
     warningCount: number;
     transactions: number;
+    exported?: string;
   };
   /** `problem` is empty if the user has stopped the job. */
   type Made = Subject & {

@@ -41,6 +41,7 @@ declare namespace etcd {
     "lease/grant": [{ TTL: string }, { ID: string }];
     "lease/leases": [Empty, Header & { leases?: { ID: string }[] }];
     "lease/revoke": [{ ID: string }, Header];
+    "lease/timetolive": [{ ID: string; keys: boolean }, Header & { keys?: string[] }];
     "maintenance/alarm": [{ action: "DEACTIVATE"; memberID: string; alarm: string }, Header];
   }
 
