@@ -126,7 +126,7 @@ test-postgresql: .venv/.dev helm ## Test with PostgreSQL and PgBouncer.
 test-mysql: .venv/.dev ## Test with MariaDB, or with the mysqld that TWISTEDKV_MYSQLD names.
 	$(TRIAL) -j 2 tests.mysql
 
-test-console: .venv/.dev docs ## Test the console and the site of the manual in Chromium.
+test-console: .venv/.dev docs etcd ## Test the console and the site of the manual in Chromium. Needs Go and nginx.
 	$(TIER) tests.console
 
 test-compat: .venv/.dev etcd ## Compare with three releases of etcd, and run clusters of both. Needs Go.

@@ -14,7 +14,7 @@ from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.times import TooEarlyError, known_times, revision_at
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.actions.textmatch import matches, words_of
-from twistedkv.console.encoding import base64_of, bytes_of, number_of, parameter_of
+from twistedkv.console.encoding import base64_of, bytes_of, number_of, parameter_of, preview_of
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, CompactedError, RPCError
 from twistedkv.keyspace.comparing import KeyDifference, side_by_side
@@ -108,7 +108,7 @@ def _cell_of(pair: KeyValue | None) -> object:
     if pair is None:
         return None
     value, lease = pair.value, str(pair.lease or "")
-    start = base64_of(value[:_CELL_BYTES])
+    start = preview_of(value, _CELL_BYTES)
     return {"start": start, "bytes": len(value), "revision": str(pair.mod_revision), "lease": lease}
 
 

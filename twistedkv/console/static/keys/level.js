@@ -72,9 +72,10 @@ export function LevelDetail({ name, rights, start }) {
   const otherPrefix = otherLabel ? typedKey(otherLabel.endsWith("/") ? otherLabel : `${otherLabel}/`) : name;
   const count = name ? (size?.count ?? 0) : 0; // all keys cannot be copied or deleted
   const bytes = typeof size?.bytes === "number" ? `, ${sizeLabel(size.bytes)}` : "";
-  const mayCopy = count > 0 && rights.mayChangeSome();
+  const isNow = revision === 0; // the past can be copied, but not changed
+  const mayCopy = (isNow ? count > 0 : name !== "") && rights.mayChangeSome();
   const mayAdd = rights.mayChangeSome(name);
-  const mayRemove = count > 0 && rights.mayChange(name, prefixEnd(name));
+  const mayRemove = isNow && count > 0 && rights.mayChange(name, prefixEnd(name));
   /** Open a panel, or close the one that is open. @param {"time" | "history" | "compare"} chosen */
   const toggle = (chosen, at = 0) => {
     setRevision(at);
@@ -86,9 +87,9 @@ export function LevelDetail({ name, rights, start }) {
   const rarer = [
     { label: "Watch changes", icon: "pulse", act: watch },
     { label: "Export", icon: "download", act: () => exportFolder(name, revision) },
-    mayAdd && { label: "Import", icon: "upload", act: () => importFile(name) },
-    mayCopy && { label: "Copy to…", icon: "copyTo", act: () => copyKeys(name, false, count) },
-    mayRemove && { label: "Rename", icon: "rename", act: () => copyKeys(name, true, count) },
+    isNow && mayAdd && { label: "Import", icon: "upload", act: () => importFile(name) },
+    mayCopy && { label: "Copy to…", icon: "copyTo", act: () => copyKeys(name, false, true, revision) },
+    mayRemove && { label: "Rename", icon: "rename", act: () => copyKeys(name, true, true) },
     mayRemove && { label: "Delete", icon: "trash", act: () => deleteLevel(name), isDangerous: true },
   ];
   /** @param {string} prefix @param {number} at */
