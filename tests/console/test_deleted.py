@@ -44,6 +44,8 @@ class DeletedTests(SharedServerCase):
         self.confirm("Restore 8 keys")
         expect(entries).to_contain_text(["already restored"])
         self.assertEqual({key: self.value_of(key) for key in KEYS}, KEYS)
+        self.put("shop/a/0", "default")
+        expect(entries.get_by_role("button")).to_be_visible()
 
     def test_link_from_the_first_page(self):
         """The last transaction of a deletion leads to the moment before the first one."""

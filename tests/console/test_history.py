@@ -113,6 +113,8 @@ class FolderHistoryTests(FolderCase):
         self.press("Show earlier changes")
         expect(shown).to_have_text(messages[::-1])
         expect(self.page.get_by_text("compacted")).to_be_visible()
+        self.call(pb.PutRequest(key=b"f/a", message=b"new"))
+        expect(shown).to_have_text(["new", *messages[::-1]])
 
 
 class PermissionTests(MemberConsoleCase, BrowserCase):

@@ -45,6 +45,11 @@ export async function watchChanges(parameters, take, report, signal) {
 /** The last revision of a batch. Its `revision` may include later changes. @param {server.Batch} batch */
 export const endOf = (batch) => batch.changes.at(-1)?.revision ?? batch.revision;
 
+/** Whether a key with one of the prefixes may have changed. @param {Batch} batch @param {string[]} prefixes bytes */
+export function concerns({ isFirst, skipped, changes }, prefixes) {
+  return isFirst || skipped > 0 || changes.some(({ name }) => prefixes.some((each) => atob(name).startsWith(each)));
+}
+
 /**
  * Call `listener` with each batch of changes.
  * @param {(batch: Batch) => void} listener

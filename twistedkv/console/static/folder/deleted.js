@@ -64,7 +64,7 @@ export function Deleted({ prefix, onChange }) {
  * @returns {Markup}
  */
 function Part({ prefix, before, occasion, entry }) {
-  const { answer, error, retry } = useSearch("deleted", { prefix, before }, occasion);
+  const { answer, error, retry } = useSearch("deleted", { prefix, before }, occasion, [atob(prefix)]);
   const [goesOn, setGoesOn] = useState(false);
   const { changes = [], unlisted = 0, searched = undefined } = answer ?? {};
   const isEmpty = searched?.end && !changes.length && !goesOn;

@@ -1,6 +1,6 @@
 // The changes in a folder, newest first, with their authors and messages. An import is one entry.
 import { useState } from "preact/hooks";
-import { useJobs } from "../plans/jobs.js";
+import { useLive } from "../overview/live.js";
 import { sentence } from "../plans/words.js";
 import { ask } from "../server/api.js";
 import { useAnswer } from "../shared/answers.js";
@@ -12,14 +12,26 @@ import { clockLabel, countLabel } from "../shared/labels.js";
 const changedKey = ({ name, change }) =>
   html`<p class="key"><span class="muted">${change}</span><a href=${addressOf(name)}>${keyLabel(name)}</a></p>`;
 
+/** @typedef {{prefix: string, onShow: (revision: number) => void}} Properties */
+
+/** @param {Properties} properties */
+export function FolderHistory({ prefix, onShow }) {
+  const read = (/** @type {AbortSignal} */ signal) => ask("folder-history", { prefix, before: "0" }, signal);
+  const [page, error] = useLive(read, { prefixes: [atob(prefix)], rest: 10 });
+  return html`<${Page} prefix=${prefix} page=${page} error=${error} onShow=${onShow} />`;
+}
+
+/** @param {Properties & {before: string}} properties @returns {Markup} */
+function EarlierPage({ prefix, before, onShow }) {
+  const [page, error] = useAnswer((signal) => ask("folder-history", { prefix, before }, signal), [before]);
+  return html`<${Page} prefix=${prefix} page=${page} error=${error} onShow=${onShow} />`;
+}
+
 /**
  * One page, followed by the next one if the user asks for it.
- * @param {{prefix: string, before?: string, onShow: (revision: number) => void}} properties
- * @returns {Markup}
+ * @param {Properties & {page?: server.FolderHistory, error: string}} properties
  */
-export function FolderHistory({ prefix, before = "0", onShow }) {
-  const lastJob = useJobs().findLast((each) => before === "0" && each.state !== "running")?.job;
-  const [page, error] = useAnswer((signal) => ask("folder-history", { prefix, before }, signal), [before, lastJob]);
+function Page({ prefix, page, error, onShow }) {
   const [goesOn, setGoesOn] = useState(false);
   if (error) return html`<p class="error" role="alert">${sentence(error)}</p>`;
   if (!page) return html`<p class="empty" role="status">Loading history…</p>`;
@@ -35,7 +47,7 @@ export function FolderHistory({ prefix, before = "0", onShow }) {
     ${isPartial && html`<p class="muted">This list may be incomplete.</p>`}
   </li>`;
   const earlier = goesOn
-    ? html`<${FolderHistory} prefix=${prefix} before=${page.next} onShow=${onShow} />`
+    ? html`<${EarlierPage} prefix=${prefix} before=${page.next} onShow=${onShow} />`
     : html`<button onClick=${() => setGoesOn(true)}>Show earlier changes</button>`;
   const end = page.compacted ? `Revisions before ${page.compacted} have been compacted.` : "The history starts here.";
   return html`<ul class="folder-history">${page.changes.map(entry)}</ul>

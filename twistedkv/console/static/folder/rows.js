@@ -1,6 +1,6 @@
 // What the tables of a folder have in common: their rows from the server, and the cells.
 import { useEffect, useState } from "preact/hooks";
-import { subscribe } from "../changes/feed.js";
+import { concerns, subscribe } from "../changes/feed.js";
 import { readingLabel, sentence } from "../plans/words.js";
 import { follow } from "../server/api.js";
 import { Code, hasCode, isAborted, messageOf } from "../server/request.js";
@@ -35,9 +35,8 @@ export function useTable(query) {
     const prefixes = [query.prefix, query.otherPrefix ?? query.prefix].map(atob);
     let isChanged = false;
     let wake = () => {};
-    const end = subscribe(({ isFirst, skipped, changes }) => {
-      isChanged ||=
-        isFirst || skipped > 0 || changes.some(({ name }) => prefixes.some((each) => atob(name).startsWith(each)));
+    const end = subscribe((batch) => {
+      isChanged ||= concerns(batch, prefixes);
       if (isChanged) wake();
     });
     (async () => {

@@ -1,6 +1,6 @@
 // A selected folder: its keys as a table, its past, and what can be done with all of it.
 import { useEffect, useState } from "preact/hooks";
-import { subscribe } from "../changes/feed.js";
+import { concerns, subscribe } from "../changes/feed.js";
 import { FolderHistory } from "../folder/history.js";
 import { Sides } from "../folder/sides.js";
 import { Table } from "../folder/table.js";
@@ -46,8 +46,7 @@ function useSize(name) {
     };
     measure();
     const end = subscribe((batch) => {
-      const isBelow = batch.changes.some((change) => atob(change.name).startsWith(atob(name)));
-      if (isBelow || batch.isFirst || batch.skipped) waiting ||= setTimeout(measure, REFRESH_MS);
+      if (concerns(batch, [atob(name)])) waiting ||= setTimeout(measure, REFRESH_MS);
     });
     return () => {
       request.abort();

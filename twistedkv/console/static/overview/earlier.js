@@ -1,5 +1,6 @@
 // Searches of the history. Each says how far back it has looked and why it has stopped, and offers to go on.
 import { useEffect, useState } from "preact/hooks";
+import { concerns, subscribe } from "../changes/feed.js";
 import { follow } from "../server/api.js";
 import { messageOf } from "../server/request.js";
 import { html } from "../shared/html.js";
@@ -7,6 +8,9 @@ import { clockLabel, numberLabel } from "../shared/labels.js";
 import { loadStyles } from "../shared/styles.js";
 
 loadStyles("overview/earlier.css");
+
+const MIN_PAUSE_MS = 1000; // before a search is repeated because keys have changed
+const REST = 10; // that pause, as a multiple of the time that the search took
 
 /** @typedef {"deleted" | "earlier-changes" | "earlier-service-changes"} Stream */
 
@@ -24,8 +28,9 @@ const REASONS = {
  * @param {Name} stream
  * @param {server.Streams[Name][0] | null} parameters null for no search
  * @param {unknown} [occasion] the search is repeated when this changes
+ * @param {string[]} [prefixes] it is also repeated after keys with these prefixes have changed
  */
-export function useSearch(stream, parameters, occasion) {
+export function useSearch(stream, parameters, occasion, prefixes) {
   const question = JSON.stringify(parameters);
   const [attempts, setAttempts] = useState(0);
   const [state, setState] = useState(
@@ -47,8 +52,19 @@ export function useSearch(stream, parameters, occasion) {
       }
       throw new Error("The connection was lost.");
     };
-    read().catch((failure) => show(messageOf(failure)));
-    return () => request.abort();
+    const changed = Promise.withResolvers();
+    const unsubscribe = prefixes && subscribe((batch) => concerns(batch, prefixes) && changed.resolve(null));
+    const began = performance.now();
+    const repeat = async () => {
+      await new Promise((resolve) => setTimeout(resolve, Math.max(MIN_PAUSE_MS, REST * (performance.now() - began))));
+      await changed.promise;
+      if (!request.signal.aborted) setAttempts(attempts + 1);
+    };
+    read().then(repeat, (failure) => show(messageOf(failure)));
+    return () => {
+      request.abort();
+      unsubscribe?.();
+    };
   }, [question, occasion, attempts]);
   const { answer = undefined, error = "" } = state.question === question ? state : {};
   return { answer, error, retry: () => setAttempts(attempts + 1) };

@@ -1,6 +1,6 @@
 // Answers that are kept current while keys change, at a small share of the server's time.
 import { useEffect, useState } from "preact/hooks";
-import { subscribe } from "../changes/feed.js";
+import { concerns, subscribe } from "../changes/feed.js";
 import { follow } from "../server/api.js";
 import { messageOf } from "../server/request.js";
 import { addressOf } from "../shared/bytes.js";
@@ -44,10 +44,7 @@ export function useLive(read, { prefixes = [""], rest = 2 } = {}) {
       }
       isRunning = false;
     };
-    const unsubscribe = subscribe(({ isFirst, skipped, changes }) => {
-      const isBelow = changes.some(({ name }) => prefixes.some((prefix) => atob(name).startsWith(prefix)));
-      if (isFirst || skipped || isBelow) run();
-    });
+    const unsubscribe = subscribe((batch) => concerns(batch, prefixes) && run());
     run();
     return () => {
       unsubscribe();
