@@ -2,17 +2,20 @@
 
 import json
 import re
+import ssl
 
 from playwright.sync_api import Route, expect
 
 from tests.console.browser import BrowserCase, line_count
 from tests.support.security.encryption import OLD, write_keys
 from tests.support.servers.cases.console import PASSWORD
+from tests.support.servers.cases.localcluster import LocalClusterCase
 from tests.support.servers.launchers.cluster import until
-from tests.support.servers.launchers.processes import TwistedkvProcess
+from tests.support.servers.launchers.processes import TwistedkvProcess, free_ports
+from twistedkv.cli.localcluster import LocalCluster, is_healthy
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.keys import FROM_KEY
-from twistedkv.pb.rpc_pb2 import PutRequest
+from twistedkv.pb.rpc_pb2 import MemberAddRequest, MemberListRequest, PutRequest
 
 
 class ClusterTests(BrowserCase):
@@ -89,6 +92,43 @@ class ClusterTests(BrowserCase):
         expect(card).to_have_count(0)
         expect(self.page.locator(".findings")).to_contain_text("the cluster has only one member")
 
+    def test_invalid_member(self) -> None:
+        """A name in use and a bad peer URL add nothing. Escape does not hide the settings of a member that is added."""
+        self.start_server()
+        page = self.open_console(view="cluster")
+        free = f"https://127.0.0.1:{free_ports(1)[0]}"
+        self.press("Add a member")
+        for name, url, shown in (
+            (f" {self.server.name} ", free, self.server.name),
+            ("a=b", free, "="),
+            ("new", "127.0.0.1:1", "127.0.0.1:1"),
+            ("new", self.server.peer_url, "another member"),
+        ):
+            self.confirm("Add", name=name, url=url)
+            expect(self.dialog().get_by_role("alert")).to_contain_text(shown)
+        self.assertEqual(len(self.call(MemberListRequest()).members), 1)
+        held: list[Route] = []
+        page.route("**/add-member", held.append, times=1)
+        with page.expect_request("**/add-member"):
+            self.confirm("Add", name="new", url=free)
+        page.keyboard.press("Escape")
+        expect(self.dialog().get_by_role("status")).to_be_visible()
+        held[0].continue_()
+        expect(self.dialog().locator("pre")).to_contain_text(f"new={free}")
+
+    def test_new_session(self) -> None:
+        """After the session has ended and the user has signed in again, the view follows the cluster again."""
+        self.start_server("--enable-ui")
+        self.add_users()
+        page = self.open_page(f"{self.server.endpoint}/ui/#/cluster")
+        self.confirm("Sign in", user="root", password=PASSWORD)
+        expect(page.locator(".summary")).to_contain_text("healthy")
+        page.evaluate("async () => (await import('./server/api.js')).ask('logout', {})")
+        self.confirm("Sign in", user="root", password=PASSWORD)
+        self.act_as("root")
+        self.call(MemberAddRequest(peerURLs=[f"https://127.0.0.1:{free_ports(1)[0]}"], isLearner=True))
+        expect(page.locator(".member")).to_have_count(2)
+
     def test_maintenance(self) -> None:
         """A snapshot is downloaded, defragmenting is cancelled and then done, and an alarm is shown and disarmed."""
         self.start_server("--quota-backend-bytes", "3000000")
@@ -148,3 +188,36 @@ class ClusterTests(BrowserCase):
         expect(self.page.locator("main button")).to_have_text(["Check again"])
         self.open_console(f"--user=root:{PASSWORD}", "--read-only", view="cluster")
         expect(self.page.locator("main button")).to_have_text(["Save a snapshot…", "Check again"])
+
+
+class ServerCertificateTests(LocalClusterCase, BrowserCase):
+    """The members of ``tkv cluster``, whose server certificate is not valid for clients."""
+
+    def open_member(self, *options: str) -> None:
+        """Start the members with their consoles, and open that of the first, which also gets ``options``."""
+        cluster = LocalCluster(self.data, self.first_port, print)
+        files, first = cluster.prepare(), cluster.members[0]
+        for member in cluster.members:
+            self.spawn(str(member.script), "--enable-ui", *(options if member is first else ()))
+        context = ssl.create_default_context(cafile=files.ca.certificate)
+        context.load_cert_chain(files.client.certificate, files.client.key)
+        until("the members are healthy", lambda: all(is_healthy(member, context) for member in cluster.members))
+        self.open_page(f"{first.endpoint}/ui/#/cluster", certificate=files.client)
+
+    def test_status_of_all(self) -> None:
+        """A member asks the others with its peer certificate."""
+        self.open_member()
+        expect(self.page.locator(".summary")).to_contain_text("healthy: 3 of 3")
+        expect(self.page.locator(".member")).to_contain_text(["Raft index"] * 3)
+
+    def test_refused_certificate(self) -> None:
+        """Members that refuse the certificate are up, also for the header of other views."""
+        self.open_member(f"--peer-trusted-ca-file={self.data}/m1/../pki/ca.crt")  # It seems to be another CA.
+        expect(self.page.locator(".summary")).to_contain_text("healthy: 3 of 3")
+        expect(self.card("m2").locator(".role")).to_have_text("up")
+        expect(self.page.locator(".findings")).to_contain_text("all 3 voting members respond")
+        self.page.get_by_role("link", name="Users").click()
+        for _ in range(2):
+            with self.page.expect_response("**/health") as answer:
+                pass
+        self.assertEqual(answer.value.json()["health"]["state"], "healthy")

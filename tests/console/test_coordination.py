@@ -90,6 +90,22 @@ class LeaseTests(SharedServerCase):
         left = self.call(pb.RangeRequest(key=b"services/", range_end=b"services0"))
         self.assertEqual([pair.key for pair in left.kvs], [b"services/1"])
 
+    def test_search(self) -> None:
+        """The search finds each key of a lease with many, also one that is attached later."""
+        self.grant(1, [f"many/{number:02}" for number in range(30)] + ["zone/Über"])
+        self.grant(2, ["other"])
+        self.put("later")
+        page = self.open_page(f"{self.address}#/coordination")
+        leases = page.locator(".lease")
+        expect(leases).to_have_count(2)
+        for typed, key in (("üBER", "zone/Über"), ("many/29", "many/29")):
+            page.get_by_role("searchbox").fill(typed)
+            expect(leases).to_contain_text([key])
+        page.get_by_role("searchbox").fill("later")
+        expect(page.get_by_role("region", name="Leases", exact=True)).to_contain_text("No matches")
+        self.call(pb.PutRequest(key=b"later", lease=2))
+        expect(leases).to_contain_text(["later"])
+
     def test_restricted_user(self) -> None:
         """A user who may not list the leases can still see the locks that it may read. To revoke a lease, a user needs
         permission to write its keys."""
@@ -102,6 +118,9 @@ class LeaseTests(SharedServerCase):
         self.add_users(alice=[permission], bob=[others, writable])
         page = self.open_console("--user", f"alice:{PASSWORD}", view="coordination")
         expect(page.get_by_text("You do not have permission to list leases")).to_be_visible()
+        page.get_by_role("searchbox").fill("secret")
+        expect(page.locator(".queue")).to_contain_text("permission")
+        expect(page.get_by_role("alert")).to_have_count(0)
         page.get_by_role("searchbox").fill("locks/backup")
         expect(page.get_by_text("Held by lease 0000000000000020")).to_be_visible()
 

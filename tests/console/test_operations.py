@@ -1,5 +1,9 @@
 """Creating, copying, renaming and deleting keys, also those of the v2 API."""
 
+import json
+from contextlib import closing
+from typing import Any
+
 from playwright.sync_api import expect
 
 from tests.console.browser import BrowserCase, SharedServerCase
@@ -98,3 +102,47 @@ class V2Tests(BrowserCase):
         self.row("password").click()
         self.press("Show the value of /password")
         expect(self.page.locator(".value")).to_have_text("hunter2")
+
+    def stored(self, method: str, path: str) -> dict[str, Any]:
+        """Send a request to the v2 API, and return the node of its answer."""
+        with closing(V2Connection(self.server)) as connection:
+            return dict(json.loads(connection.ask(V2Request(method, f"/v2/keys{path}".encode())).body)["node"])
+
+    def test_changed_meanwhile(self) -> None:
+        """An open key follows changes. Saving keeps the typed text after a conflict, and the time that is left."""
+        self.start_server()
+        self.stored("PUT", "/a?value=first&ttl=5000")
+        page = self.open_console(view="v2/%2fa")
+        expect(page.locator(".value")).to_have_text("first")
+        self.stored("PUT", "/a?value=second&ttl=5000")
+        self.return_to(page)
+        expect(page.locator(".value")).to_have_text("second")
+        self.press("Edit")
+        dialog = self.dialog(value="mine")
+        self.stored("PUT", "/a?value=third&ttl=5000")
+        self.return_to(page)
+        expect(dialog.locator(".value")).to_have_text("third")
+        self.confirm("Save")
+        expect(dialog.get_by_role("alert")).to_be_visible()
+        self.assertEqual(self.stored("PUT", "/a?refresh=true&ttl=500")["value"], "third")
+        self.confirm("Save")
+        expect(page.locator("main .value")).to_have_text("mine")
+        self.assertIn(self.stored("GET", "/a")["ttl"], range(400, 501))
+
+    def test_create(self) -> None:
+        """The first directory and key are created. An existing key is not replaced."""
+        self.start_server()
+        page = self.open_console(view="v2")
+        self.press("New directory")
+        self.confirm("Create", name="/dür")
+        expect(page.get_by_role("heading", name="/dür/")).to_be_visible()
+        self.press("New key")
+        expect(self.dialog().get_by_label("Name")).to_have_value("/dür/")
+        self.confirm("Create", name="/dür/a b", value="1", ttl="500")
+        expect(self.row("a b")).to_be_visible()
+        self.press("New key")
+        for name, shown in (("/dür/a b", "exists"), ("/dür/../b", '".."')):
+            self.confirm("Create", name=name, value="2")
+            expect(self.dialog().get_by_role("alert")).to_contain_text(shown)
+        (node,) = self.stored("GET", "/d%C3%BCr")["nodes"]
+        self.assertEqual((node["value"], "ttl" in node), ("1", True))

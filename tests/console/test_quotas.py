@@ -4,11 +4,12 @@ from playwright.sync_api import Locator, expect
 
 from tests.console.browser import NARROW, BrowserCase
 from tests.console.folders import MARKUP
-from tests.support.clients.quotas import set_quota
+from tests.support.clients.quotas import list_quotas, set_quota
 from tests.support.servers.cases.console import PASSWORD
 from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
+from twistedkv.pb.quotas_pb2 import Quota
 
 
 class QuotaTests(BrowserCase):
@@ -65,6 +66,52 @@ class QuotaTests(BrowserCase):
         expect(page.get_by_role("note")).to_have_count(0)
         self.open_console("--user", f"shop:{PASSWORD}", view="quotas")
         expect(page.get_by_role("heading", level=3)).to_have_text(["shop/", "shop"])
+        expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
+
+    def stored(self) -> list[Quota]:
+        """The quotas of the cluster, once the dialog has closed."""
+        expect(self.page.get_by_role("dialog")).to_have_count(0)
+        return [each.quota for each in list_quotas(self.kv).message.quotas]
+
+    def test_change_prefix(self) -> None:
+        """A quota is created, edited and removed. Invalid input changes nothing, and unedited limits stay exact."""
+        self.start_server()
+        page = self.open_console(view="quotas")
+        self.press("New quota")
+        for name, keys, shown in (("a", "10k", '"a/"'), ("a/", "many", '"many"')):
+            self.confirm("Create", name=name, keys=keys)
+            expect(self.dialog().get_by_role("alert")).to_contain_text(shown)
+        self.confirm("Create", size_bytes="1,234,567", keys="10k")
+        self.assertEqual(self.stored(), [Quota(prefix=b"a/", size_bytes=1_234_567, keys=10_000, warn=False)])
+        self.press("Edit the quota of a/")
+        self.dialog().get_by_role("checkbox").check()
+        self.confirm("Save", keys="")
+        self.assertEqual(self.stored(), [Quota(prefix=b"a/", size_bytes=1_234_567, warn=True)])
+        self.press("Remove the quota of a/")
+        self.confirm("Remove")
+        self.assertEqual(self.stored(), [])
+        self.open_console("--read-only", view="quotas")
+        expect(page.get_by_text("No prefix has a quota")).to_be_visible()
+        expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
+        change = {"kind": "every_user", "name": "", "limits": {"leases": "1"}}
+        send = "async change => (await import('./server/api.js')).ask('set-quota', change).catch(error => error.code)"
+        self.assertEqual((page.evaluate(send, change), self.stored()), (7, []))
+
+    def test_change_users(self) -> None:
+        """Editing a user's limits does not copy the default into them."""
+        self.start_server()
+        self.add_users(shop=[])
+        self.act_as("root")
+        self.open_console("--user", f"root:{PASSWORD}", view="quotas")
+        for kind, fields in (("every_user", {"leases": "5"}), ("user", {"name": "shop", "writes": "500/s"})):
+            self.press("New quota")
+            self.dialog().get_by_label("Applies to").select_option(kind)
+            self.confirm("Create", **fields)
+        self.press("Edit the quota of shop")
+        self.confirm("Save", reads="7")
+        self.press("Remove the quota of every user")
+        self.confirm("Remove")
+        self.assertEqual(self.stored(), [Quota(user="shop", writes=500, reads=7, warn=False)])
 
     def test_member_that_is_down(self) -> None:
         """The page names a member whose use it lacks."""

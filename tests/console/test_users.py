@@ -5,6 +5,7 @@ from playwright.sync_api import Locator, Page, expect
 from tests.console.browser import BrowserCase
 from tests.support.servers.cases.console import PASSWORD
 from tests.support.servers.launchers.command import CommandProcess
+from tests.support.servers.launchers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission, UserAddOptions
 from twistedkv.pb.keys import FROM_KEY
@@ -66,6 +67,7 @@ class ManagementTests(UsersCase):
         dialog.get_by_role("button", name="Create").click()
         zoe = self.entry(page, "Users", user)
         zoe.get_by_role("button", name="Grant role").click()
+        dialog.get_by_label("Role").select_option(role)
         dialog.get_by_role("button", name="Grant").click()
         expect(zoe.get_by_role("listitem")).to_contain_text(role)
         self.assertEqual(list(self.call(pb.AuthUserGetRequest(name=user)).roles), [role])
@@ -111,14 +113,48 @@ class ManagementTests(UsersCase):
         for prefix in ("teams/shop/", "cart/", "services/shop/"):
             expect(self.entry(page, "Roles", "shop")).to_contain_text(prefix)
         shop = self.entry(page, "Users", "shop")
-        shop.get_by_role("button", name="Password").click()
-        self.fill_passwords(dialog, PASSWORD)
-        dialog.get_by_role("button", name="Change").click()
-        expect(dialog.get_by_role("alert")).to_be_visible()
-        dialog.get_by_role("button", name="Cancel").click()
+        expect(shop).to_contain_text("No password")
+        expect(shop.get_by_role("button", name="Password")).to_have_count(0)
         shop.get_by_role("button", name="Delete").click()
         dialog.get_by_role("button", name="Delete").click()
         expect(self.entry(page, "Roles", "shop")).to_have_count(0)
+
+    def test_no_surprises(self) -> None:
+        """Names lose the spaces around them, no role is granted unless it is chosen, and the list shows who has no
+        password."""
+        self.start_server()
+        self.call(pb.AuthRoleAddRequest(name="root"), pb.AuthUserAddRequest(name="ann", password=PASSWORD))
+        page = self.open_view()
+        self.press("New role")
+        self.confirm("Create", name=" writer ")
+        self.press("New user")
+        self.dialog().get_by_label("Logs in with").select_option("certificate")
+        self.confirm("Create", name=" bob ")
+        bob = self.entry(page, "Users", "bob")
+        expect(bob).to_contain_text("No password")
+        expect(self.entry(page, "Users", "ann")).to_contain_text("No roles")
+        expect(self.entry(page, "Users", "ann")).not_to_contain_text("No password")
+        self.assertEqual(self.call(pb.AuthUserListRequest()).users, ["ann", "bob"])
+        self.assertFalse(self.call(pb.AuthUserGetRequest(name="bob")).HasField("options"))  # as in etcd
+        bob.get_by_role("button", name="Grant role").click()
+        self.confirm("Grant")
+        self.dialog().get_by_label("Role").select_option("writer")
+        self.confirm("Grant")
+        expect(bob.get_by_role("listitem")).to_contain_text("writer")
+        self.assertEqual(self.call(pb.AuthUserGetRequest(name="bob")).roles, ["writer"])
+
+    def test_without_quorum(self) -> None:
+        """Each view says that it is waiting, and then why it has nothing to show."""
+        cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess)
+        cluster.start()
+        self.server = cluster.members[0]
+        page = self.open_console("--command-timeout=2s", view="cluster")
+        cluster.members[1].kill9()
+        expect(page.locator(".summary")).to_contain_text("No quorum")
+        for view in ("users", "quotas", "coordination", "services"):
+            page.evaluate("view => { location.hash = `#/${view}` }", view)
+            expect(page.locator(f".{view}")).to_contain_text("Loading")
+            expect(page.locator(f".{view}").get_by_role("alert")).to_contain_text("quorum")
 
     def test_read_over_readwrite(self) -> None:
         """The writing is taken away, also if another permission starts at the same key."""
@@ -227,6 +263,24 @@ class AccessTests(UsersCase):
         page.get_by_role("link", name="Keys").click()
         expect(page.get_by_role("alert")).to_contain_text("start the console again with --user NAME")
         self.assertIn("add --user NAME", self.refusal("ui", "--no-open"))
+
+    def test_answer_follows_changes(self) -> None:
+        """The answer of a check changes when the role is revoked, and goes when the user is deleted."""
+        self.start_server(plaintext=True)
+        self.add_users(alice=[Permission(key=b"a")])
+        page = self.open_view("--user", f"root:{PASSWORD}")
+        page.get_by_label("User", exact=True).fill("alice")
+        page.get_by_label("Key", exact=True).fill("a")
+        self.press("Check")
+        verdicts = page.locator(".answer dt")
+        expect(verdicts).to_have_class(["allowed", "refused"])
+        self.press("Revoke the role alice")
+        self.confirm("Revoke")
+        expect(verdicts).to_have_class(["refused", "refused"])
+        self.act_as("root")
+        self.call(pb.AuthUserDeleteRequest(name="alice"))
+        self.return_to(page)
+        expect(verdicts).to_have_count(0)
 
     def test_readable_keys(self) -> None:
         """The tree has all keys that a user may read, also those of a range that is not a prefix."""

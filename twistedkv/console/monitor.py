@@ -3,7 +3,7 @@
 import math
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import astuple, dataclass
+from dataclasses import astuple, dataclass, replace
 from itertools import groupby
 from typing import Final, NamedTuple
 
@@ -11,6 +11,7 @@ from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.task import deferLater
 
 from twistedkv.admin.facts import MemberFacts, ask_members
+from twistedkv.admin.links import is_running
 from twistedkv.admin.probe import ScrapedMetrics, probe, standby_state
 from twistedkv.admin.servers import get_status
 from twistedkv.client import methods
@@ -140,6 +141,7 @@ class ClusterMonitor:
         self._channel = channel
         self._followers = 0
         self._is_running = False
+        self._is_stopped = False
         # Whether the cluster refuses the user. Each further attempt would appear in its audit log.
         self._is_signed_out = False
         self._is_refused = False  # Whether some members refuse the user, which their audit logs would record, too.
@@ -161,7 +163,8 @@ class ClusterMonitor:
             Deferred.fromCoroutine(self._run()).addErrback(self._waiting.fire)
 
     def stop(self) -> None:
-        """End the sampling, because the session has ended."""
+        """End the sampling and the streams of :meth:`follow`, because the session has ended."""
+        self._is_stopped = True
         self.is_wanted = lambda: False
         self._pause.cancel()
 
@@ -179,7 +182,7 @@ class ClusterMonitor:
         try:
             if self._age_s() >= INTERVAL_S or self._is_refused:
                 await self._next_round()
-            while True:
+            while not self._is_stopped:
                 if history is not self._history:  # The history has been downsampled.
                     history, sent = self._history, 0
                 if new := [sample._asdict() for sample in history[sent:]]:
@@ -290,7 +293,8 @@ class ClusterMonitor:
 async def _ask_quietly(channel: Channel) -> Sequence[MemberFacts]:
     """Collect the members' facts without calls that they would refuse.
 
-    Only the member that knows the user is asked for its status. The others show by their metrics that they are up.
+    Only the member that knows the user is asked for its status. The others are up if they return their metrics, or if
+    another member is connected to them. A member that refuses our certificate returns no metrics.
     """
     listed = (await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest())).members
     own = None
@@ -307,7 +311,7 @@ async def _ask_quietly(channel: Channel) -> Sequence[MemberFacts]:
         found = next((probes[url] for url in urls[member.ID] if url in probes), None)
         known = (member.name or f"{member.ID:x}", member.ID, member.isLearner, member.peerURLs, urls[member.ID])
         members.append(MemberFacts(*known, status=status, refuses=status is None and found is not None, probe=found))
-    return members
+    return [member if member.is_up else replace(member, refuses=is_running(member, members)) for member in members]
 
 
 async def _find_standbys(channel: Channel, members: Sequence[MemberFacts]) -> Sequence[object]:

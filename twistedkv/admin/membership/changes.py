@@ -15,7 +15,7 @@ from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.retry import SERVER_FAILED
-from twistedkv.config.joining import is_replica, replica_name
+from twistedkv.config.joining import is_replica, plain_name, replica_name
 from twistedkv.errors import (
     Code,
     KVError,
@@ -61,6 +61,20 @@ async def checked_status(channel: Channel) -> ClusterStatus:
         if error.code not in SERVER_FAILED and not isinstance(error, NotForLearnerError):
             raise error
     return cluster
+
+
+async def check_name_is_free(channel: Channel, name: str) -> None:
+    """Check the name of a new member. The server cannot, because the request to add a member has no name.
+
+    Raises:
+        MembershipError: another member has the name.
+    """
+    # The first list needs no quorum, so that the request to add the member gets the server's refusal if there is none.
+    for linearizable in (False, True):
+        listed = await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=linearizable))
+        if not any(member.name and plain_name(member.name) == plain_name(name) for member in listed.members):
+            return
+    raise MembershipError(f"the cluster already has a member {name}; choose another name, or remove it first")
 
 
 async def add(channel: Channel, urls: Sequence[str], is_learner: bool, timeout_s: float) -> pb.MemberAddResponse:

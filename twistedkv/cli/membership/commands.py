@@ -34,7 +34,6 @@ from twistedkv.cli.session import ask, connected, run_connected
 from twistedkv.cli.terminal import prompting
 from twistedkv.client import methods
 from twistedkv.config.addresses import is_local
-from twistedkv.config.joining import plain_name
 from twistedkv.config.urls import parse_url
 from twistedkv.errors import KVError, LearnerNotReadyError
 from twistedkv.gocompat.urls import URLsError, check_urls
@@ -101,10 +100,11 @@ async def _add_as(
     channel: Channel, name: str, request: pb.MemberAddRequest, *, asks: bool
 ) -> tuple[pb.MemberAddResponse, JoinOffer]:
     """Add and invite a member, unless another one has its name."""
-    # The first list needs no quorum, so that the request gets the server's own refusal if there is none.
+    from twistedkv.admin.membership.changes import MembershipError, check_name_is_free  # slow to import
+
+    with as_command_error(MembershipError):
+        await check_name_is_free(channel, name)
     members = await _members(channel, linearizable=False)
-    if _has_name(members, name) and _has_name(await _members(channel, linearizable=True), name):
-        raise CommandError(f"the cluster already has a member {name}; choose another name, or remove it first")
     loses_quorum = not request.isLearner and sum(not member.isLearner for member in members) == 1
     offer = await offer_to_join(channel, name, request.peerURLs, promotes=loses_quorum)
     if loses_quorum and offer.invitation is not None:
@@ -133,10 +133,6 @@ def _warn_of_lost_quorum(name: str, *, asks: bool) -> None:
 
 async def _members(channel: Channel, *, linearizable: bool) -> Sequence[pb.Member]:
     return (await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=linearizable))).members
-
-
-def _has_name(members: Sequence[pb.Member], name: str) -> bool:
-    return any(member.name and plain_name(member.name) == plain_name(name) for member in members)
 
 
 @member.command("settings", example="member settings m4")

@@ -1,6 +1,6 @@
 """Shows the members of the cluster, and changes them."""
 
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -8,17 +8,25 @@ from twistedkv.admin.backupverification import VERIFY_WAIT_S, verify_backups
 from twistedkv.admin.checks import run_checks
 from twistedkv.admin.facts import Finding, Severity, ask_members, collect_facts
 from twistedkv.admin.hashes import compare_data
-from twistedkv.admin.membership.changes import add, promote, remove, transfer_leadership
+from twistedkv.admin.membership.changes import (
+    MembershipError,
+    add,
+    check_name_is_free,
+    promote,
+    remove,
+    transfer_leadership,
+)
 from twistedkv.admin.servers import get_cluster_status, get_status
 from twistedkv.client import methods
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.config.joining import start_settings
+from twistedkv.config.urls import parse_url
 from twistedkv.console.actions.v2 import has_v2_keys
 from twistedkv.console.encoding import parameter_of, strings_of
 from twistedkv.console.monitor import TIMEOUT_S
 from twistedkv.console.permissions import has_root_role
 from twistedkv.console.sessions import ConsoleSession
-from twistedkv.errors import Code, MemberNotFoundError, RPCError
+from twistedkv.errors import Code, MemberNotFoundError, PeerURLExistsError, RPCError
 from twistedkv.pb import rpc_pb2 as pb
 
 _NO_LIMIT: Final = float("inf")
@@ -71,7 +79,14 @@ async def add_member(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
     name, urls = parameter_of(parameters, "name", str), strings_of(parameters, "peerURLs")
     is_replica = parameter_of(parameters, "isReplica", bool, default=False)
     is_learner = parameter_of(parameters, "isLearner", bool, default=False) or is_replica
-    response = await add(session.channel, urls, is_learner, _TIMEOUT_S)
+    _check_new_member(name, urls)
+    try:
+        await check_name_is_free(session.channel, name)
+        response = await add(session.channel, urls, is_learner, _TIMEOUT_S)
+    except MembershipError as error:
+        raise RPCError(Code.FAILED_PRECONDITION, str(error)) from error
+    except PeerURLExistsError as error:
+        raise RPCError(error.code, "another member already has this peer URL") from error
     return start_settings(response.members, response.member, name, ",".join(urls), is_replica)
 
 
@@ -115,6 +130,18 @@ async def defragment(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
 def save_snapshot(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object]:
     """Let the browser download a snapshot; see :class:`~twistedkv.console.snapshots.SnapshotDownloads`."""
     return session.snapshots.save()
+
+
+def _check_new_member(name: str, urls: Sequence[str]) -> None:
+    """Refuse a name or a peer URL with which the member could not be started."""
+    if not name or set(name) & set(",="):  # These characters are the separators of --initial-cluster.
+        raise RPCError(Code.INVALID_ARGUMENT, 'a member needs a name without "," and "="')
+    for url in urls:
+        try:
+            parse_url(url)
+        except ValueError as error:
+            text = f'"{url}" is not a peer URL such as https://10.0.0.4:2380: {error}'
+            raise RPCError(Code.INVALID_ARGUMENT, text) from error
 
 
 def _only_server(session: ConsoleSession) -> Endpoint | None:

@@ -39,9 +39,10 @@ async def read_leases(session: ConsoleSession, parameters: Mapping[str, Any]) ->
     """Read the leases with these ``ids``. Those that have ended are left out.
 
     ``keys`` has the first keys of a lease, ``count`` their number, and ``queues`` the names of its locks and elections.
+    Keys that contain the parameter ``searched``, in upper or lower case, come first.
     """
-    ids = numbers_of(parameters, "ids")
-    found = await _for_each(ids, lambda lease_id: _read_lease(session.channel, lease_id))
+    ids, searched = numbers_of(parameters, "ids"), _lower_case(bytes_of(parameters, "searched", ""))
+    found = await _for_each(ids, lambda lease_id: _read_lease(session.channel, lease_id, searched))
     return [result for result in found if result is not None]
 
 
@@ -62,6 +63,7 @@ async def read_queues(session: ConsoleSession, parameters: Mapping[str, Any]) ->
 
     ``count`` is the number of keys, and ``contenders`` has the oldest keys in order. It is empty if there are far too
     many keys for a lock. For a lock of Consul's API, ``consul`` has the locked ``key`` and describes the ``holder``.
+    ``isRefused`` means that the user may not read the queue.
     """
     return await _for_each(bytes_list_of(parameters, "names"), lambda name: _read_queue(session, name))
 
@@ -88,7 +90,7 @@ async def find_start(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
     return {"revision": str(revision), "time": time, "isEarlier": created < revision == oldest}
 
 
-async def _read_lease(channel: Channel, lease_id: int) -> object:
+async def _read_lease(channel: Channel, lease_id: int, searched: str) -> object:
     try:
         lease = await channel.unary(methods.LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease_id, keys=True))
     except LeaseNotFoundError:
@@ -98,24 +100,36 @@ async def _read_lease(channel: Channel, lease_id: int) -> object:
     suffix = b"/%x" % lease_id
     queues = [key.removesuffix(suffix) for key in lease.keys if key.endswith(suffix) and key != suffix]
     queues += [key for key in lease.keys if key.startswith(LOCKS)]
+    keys = sorted(lease.keys)
+    if searched:
+        keys.sort(key=lambda key: searched not in _lower_case(key))
     return {
         "id": str(lease_id),
         "ttl": max(lease.TTL, 0),
         "granted": lease.grantedTTL,
         "count": len(lease.keys),
-        "keys": [base64_of(key) for key in sorted(lease.keys)[:_MAX_LISTED]],
+        "keys": [base64_of(key) for key in keys[:_MAX_LISTED]],
         "queues": [base64_of(name) for name in queues],
     }
+
+
+def _lower_case(data: bytes) -> str:
+    return data.decode(errors="surrogateescape").lower()
 
 
 async def _read_queue(session: ConsoleSession, name: bytes) -> dict[str, object]:
     channel, request = session.channel, _queue_range(name)
     request.count_only = True
-    count = (await channel.unary(methods.RANGE, request)).count
+    try:
+        count = (await channel.unary(methods.RANGE, request)).count
+    except PermissionDeniedError:
+        count = None
     if not count and not name.startswith(LOCKS):  # A user who may not list leases enters the name of the locked key.
         with suppress(PermissionDeniedError):
             if within(await readable_ranges(session), LOCKS + name):
                 return await _read_queue(session, LOCKS + name) | {"name": base64_of(name)}
+    if count is None:
+        return {"name": base64_of(name), "count": 0, "contenders": [], "isRefused": True}
     pairs: Sequence[KeyValue] = ()
     if count <= _MAX_QUEUE:
         response = await channel.unary(methods.RANGE, _queue_range(name, limit=_MAX_LISTED))

@@ -43,6 +43,10 @@ async def call_v2(session: ConsoleSession, parameters: Mapping[str, Any]) -> obj
     form = urlencode(parameter_of(parameters, "form", dict, {}))
     if method not in ("GET", "PUT", "POST", "DELETE"):
         raise RPCError(Code.INVALID_ARGUMENT, "the method must be GET, PUT, POST or DELETE")
+    if (
+        not key.startswith("/") or "//" in key or {".", ".."} & set(key.split("/"))
+    ):  # The server would use another name.
+        raise RPCError(Code.INVALID_ARGUMENT, 'a v2 name begins with a slash, and no part of it is empty, "." or ".."')
     if method != "GET":
         session.check_may_change()
     path = f"/v2/keys{quote(key)}"

@@ -45,16 +45,13 @@ export async function addMember({ votes }) {
         until that member has started: ${quorumEffect(votes, 1, 0)}</p>
     `,
     action: "Add",
-    act: async (fields, report, signal) => {
+    act: async (fields, report) => {
       report(WAITING);
+      const name = fields.name.trim();
       const peerURLs = fields.url.split(",").map((url) => url.trim());
-      const name = /^[\w.-]+$/.test(fields.name) ? fields.name : "NAME";
-      invite = `tkv member settings ${name}${fields.isReplica === "yes" ? " --replica" : ""}`;
-      settings = await ask(
-        "add-member",
-        { name: fields.name, peerURLs, isLearner: fields.isLearner === "yes", isReplica: fields.isReplica === "yes" },
-        signal,
-      );
+      const isReplica = fields.isReplica === "yes";
+      invite = `tkv member settings ${/^[\w.-]+$/.test(name) ? name : "NAME"}${isReplica ? " --replica" : ""}`;
+      settings = await ask("add-member", { name, peerURLs, isLearner: fields.isLearner === "yes", isReplica });
     },
   });
   if (!done) return;
@@ -74,9 +71,9 @@ export async function promoteMember({ votes }, member) {
     title: `Promote ${member.name}?`,
     content: html`<p>The learner becomes a voting member. ${quorumEffect(votes, 1, member.isUp ? 1 : 0)}</p>`,
     action: "Promote",
-    act: async (_, report, signal) => {
+    act: async (_, report) => {
       report(WAITING);
-      await ask("promote-member", { id: member.id }, signal);
+      await ask("promote-member", { id: member.id });
     },
   });
   if (done) notify(`${member.name} is now a voting member.`);
@@ -96,9 +93,9 @@ export async function removeMember({ votes }, member) {
     `,
     action: "Remove",
     dangerous: true,
-    act: async (_, report, signal) => {
+    act: async (_, report) => {
       report(WAITING);
-      await ask("remove-member", { id: member.id }, signal);
+      await ask("remove-member", { id: member.id });
     },
   });
   if (done) notify(`Removed ${member.name}.`);

@@ -11,7 +11,7 @@ export function leaseLabel(id) {
   return BigInt(id).toString(16).padStart(16, "0");
 }
 
-/** @typedef {server.Lease & {label: string, revision: string}} KnownLease as it was at `revision` */
+/** @typedef {server.Lease & {label: string, revision: string, searched: string}} KnownLease as it was at `revision` */
 
 export class LeaseIndex {
   constructor() {
@@ -24,7 +24,16 @@ export class LeaseIndex {
     this.unread = 0; // number of leases that the last refresh has left for the next one
     this.revision = ""; // the latest known revision of the cluster
     this.isRefused = false; // the list needs the permission to read the keys of all leases
+    this.hasMissed = false; // keys of any lease may have changed
     this.nextList = 0; // when to read the list again, by performance.now()
+    this.searched = ""; // base64; a lease lists only its first keys, and those that contain this text come first
+  }
+
+  /** IDs of the leases that may have unlisted keys with the searched text. */
+  get unsearched() {
+    const isUnsearched = (/** @type {KnownLease} */ lease) =>
+      lease.count > lease.keys.length && lease.searched !== this.searched;
+    return [...this.leases.values()].filter(isUnsearched).map((lease) => lease.id);
   }
 
   /** The names of all locks and elections, in no order. */
@@ -33,12 +42,14 @@ export class LeaseIndex {
   }
 
   /** Note which leases have got new keys. @param {import("../changes/feed.js").Batch} batch */
-  noteChanges({ revision, changes, skippedLeases = [], isFirst }) {
+  noteChanges({ revision, changes, skipped, skippedLeases = [], isFirst }) {
     this.revision = revision;
     if (this.isRefused) return;
+    this.hasMissed ||= skipped > 0;
     if (isFirst) this.#outdate(this.leases.keys());
     this.#outdate(skippedLeases);
-    this.#outdate(changes.filter((change) => change.isNew && change.lease).map((change) => change.lease));
+    const attached = changes.filter(({ name, lease }) => lease && !this.leases.get(lease)?.keys.includes(name));
+    this.#outdate(attached.map((change) => change.lease));
   }
 
   /**
@@ -48,6 +59,7 @@ export class LeaseIndex {
    */
   async refresh(shown, signal) {
     if (!this.isRefused && performance.now() >= this.nextList) await this.#list(shown, signal);
+    this.#outdate(this.unsearched);
     if (this.outdated.size) await this.read([...this.outdated].slice(-BATCH), signal);
     this.unread = this.outdated.size;
   }
@@ -60,9 +72,7 @@ export class LeaseIndex {
       answer = await call("lease/leases", {}, signal);
     } catch (error) {
       if (!hasCode(error, Code.PERMISSION_DENIED)) throw error;
-      this.isRefused = true;
-      this.outdated.clear();
-      return;
+      return this.#refuse();
     }
     const end = performance.now();
     this.nextList = end + Math.max(LIST_PAUSE_MS, (end - start) / MAX_LIST_SHARE);
@@ -71,8 +81,19 @@ export class LeaseIndex {
     for (const id of this.leases.keys()) if (!ids.has(id)) this.leases.delete(id);
     const names = new Set(this.names);
     for (const name of this.queues.keys()) if (!names.has(name)) this.queues.delete(name);
+    // Under constant load, starting again before the last pass has ended would never read the first leases.
+    if (this.hasMissed && !this.outdated.size) {
+      this.hasMissed = false;
+      this.#outdate(this.leases.keys());
+    }
     this.#outdate([...ids].filter((id) => !this.leases.has(id) && !this.outdated.has(id)));
     this.#outdate(shown.filter((id) => this.leases.get(id)?.revision !== this.revision)); // keys may have been deleted
+  }
+
+  #refuse() {
+    this.isRefused = true;
+    this.leases.clear();
+    this.outdated.clear();
   }
 
   /** @param {Iterable<string>} ids */
@@ -85,17 +106,18 @@ export class LeaseIndex {
 
   /** Read leases. Those that have ended are forgotten. @param {string[]} ids @param {AbortSignal} [signal] */
   async read(ids, signal) {
-    const { revision } = this;
+    const { revision, searched } = this;
     for (const id of ids) this.outdated.delete(id); // if one changes from now on, it has to be read again
     let found;
     try {
-      found = await ask("leases", { ids }, signal);
+      found = await ask("leases", { ids, searched }, signal);
     } catch (error) {
+      if (hasCode(error, Code.PERMISSION_DENIED)) return this.#refuse(); // the list was permitted, but not these keys
       this.#outdate(ids);
       throw error;
     }
     for (const id of ids) this.leases.delete(id);
-    for (const lease of found) this.leases.set(lease.id, { ...lease, label: leaseLabel(lease.id), revision });
+    for (const lease of found) this.leases.set(lease.id, { ...lease, label: leaseLabel(lease.id), revision, searched });
   }
 
   /**

@@ -99,7 +99,8 @@ export function Queue({ name, queue }) {
   return html`<li class="card queue">
     <h3>${keyLabel(name)} ${first && html`<span class="kind badge">${isElection ? "Election" : "Lock"}</span>`}</h3>
     ${!queue && html`<p class="muted">Loading…</p>`}
-    ${queue?.count === 0 && html`<p class="muted">Not held.</p>`}
+    ${queue?.isRefused && html`<p class="muted">You do not have permission to read a lock with this name.</p>`}
+    ${queue?.count === 0 && !queue.isRefused && html`<p class="muted">Not held.</p>`}
     ${
       queue &&
       queue.count > 0 &&

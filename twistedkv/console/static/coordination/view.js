@@ -53,6 +53,7 @@ export function View() {
   useShortcut("/", "Search leases and locks", () => search.current?.select());
 
   const text = filter.trim().toLowerCase();
+  index.searched = typedKey(text);
   /** @param {string} label */
   const matches = (label) => label.toLowerCase().includes(text);
   const names = index.isRefused
@@ -109,7 +110,7 @@ export function View() {
       html`<section aria-labelledby="leases" tabindex="-1">
         <h2 id="leases">${icon("clock")}Leases</h2>
         ${!isLoaded && !problem && !leases.length && LOADING}
-        ${isLoaded && !leases.length && (text ? NO_MATCH : NO_LEASES)}
+        ${isLoaded && !leases.length && (index.unsearched.length ? LOADING : text ? NO_MATCH : NO_LEASES)}
         <ul class="leases">${shownLeases.map(
           (lease) => html`<${Lease} key=${lease.id} index=${index} lease=${lease}
             rights=${rights} onChange=${redraw} onError=${setProblem} />`,

@@ -3,15 +3,18 @@ import { useRef, useState } from "preact/hooks";
 import { sentence } from "../plans/words.js";
 import { ask } from "../server/api.js";
 import { Code, hasCode, messageOf } from "../server/request.js";
+import { session } from "../server/session.js";
 import { useAnswer } from "../shared/answers.js";
-import { addressOf, keyLabel } from "../shared/bytes.js";
+import { addressOf } from "../shared/bytes.js";
 import { html, withValue } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
-import { countLabel, numberLabel, sizeLabel } from "../shared/labels.js";
+import { countLabel, numberLabel } from "../shared/labels.js";
 import { usePages } from "../shared/pages.js";
 import { usePolling } from "../shared/polling.js";
 import { useShortcut } from "../shared/shortcuts.js";
 import { loadStyles } from "../shared/styles.js";
+import { amountLabel, labelOf, TITLES } from "./labels.js";
+import { createQuota, editQuota, removeQuota } from "./operations.js";
 
 loadStyles("quotas/style.css");
 
@@ -19,14 +22,6 @@ const POLL_S = 5;
 const ROWS_SHOWN = 20;
 const LOOKS = ["", "warning", "danger", "danger"]; // by urgency
 const STATES = ["", "near the limit", "at the limit", "over the limit"];
-const TITLES = {
-  size_bytes: "Size",
-  keys: "Keys",
-  writes: "Writes/s",
-  reads: "Reads/s",
-  watches: "Watches",
-  leases: "Leases",
-};
 
 const UNSUPPORTED = html`<p>This cluster has no quotas for prefixes and users, because its members run etcd.
   <a href="#/cluster">Cluster</a> shows the quota of the whole database.</p>`;
@@ -40,15 +35,6 @@ const NO_OWN_LIMITS = html`<p class="empty">Your user has no limits.</p>`;
 const ONLY_WARNS = html`<span class="badge" title="Violations are counted and logged">warn only</span>`;
 const NO_AUTHENTICATION = html`<p class="empty">Users are counted and limited only while${" "}
   <a href="#/users">authentication</a> is enabled.</p>`;
-
-/** @param {server.Limit} name @param {number} amount */
-function amountLabel(name, amount) {
-  if (name === "size_bytes") return sizeLabel(amount);
-  return numberLabel(amount < 10 ? Math.round(amount * 10) / 10 : Math.round(amount));
-}
-
-/** @param {server.QuotaSubject} subject */
-const labelOf = ({ name }) => keyLabel(name) || "All keys";
 
 /** A position in {@link STATES}. @param {server.Meter} meter */
 function urgencyOf({ used, limit, isHigh }) {
@@ -93,14 +79,31 @@ function badgesOf(subject) {
     ${warned > 0 && html`<span class="muted">${countLabel(warned, "warning")}</span>`}`;
 }
 
-/** @param {server.QuotaSubject} subject */
-function rowOf(subject) {
+/** @typedef {false | ((operation: Promise<boolean>) => void)} Change waits for a dialog; false without the right */
+
+/** @param {server.QuotaSubject} subject @param {Change} change */
+function buttonsOf(subject, change) {
+  if (!change) return null;
+  const label = labelOf(subject);
+  return html`<div class="toolbar">
+    <button aria-label="Edit the quota of ${label}" onClick=${() => change(editQuota(subject))}>Edit</button>
+    ${
+      subject.ownQuota &&
+      html`<button class="danger" aria-label="Remove the quota of ${label}"
+        onClick=${() => change(removeQuota(subject))}>Remove</button>`
+    }
+  </div>`;
+}
+
+/** @param {server.QuotaSubject} subject @param {Change} change */
+function rowOf(subject, change) {
   const { kind, name, meters } = subject;
   const isFolder = kind === "prefix" && atob(name).endsWith("/"); // another address would be that of a key
   return html`<li key=${name}>
     <div class="subject">
       <h3>${isFolder ? html`<a href=${addressOf(name)}>${labelOf(subject)}</a>` : labelOf(subject)}</h3>
       ${badgesOf(subject)}
+      ${buttonsOf(subject, change)}
     </div>
     <div class="measures">${meters.map(meterOf)}</div>
   </li>`;
@@ -108,16 +111,16 @@ function rowOf(subject) {
 
 /**
  * The most urgent first, and then by name. Sorting by use would reorder the rows whenever a rate changes.
- * @param {{subjects: server.QuotaSubject[], filter: string, noun: string}} properties
+ * @param {{subjects: server.QuotaSubject[], filter: string, noun: string, change: Change}} properties
  */
-function Subjects({ subjects, filter, noun }) {
+function Subjects({ subjects, filter, noun, change }) {
   const text = filter.trim().toLowerCase();
   const found = subjects
     .filter((each) => labelOf(each).toLowerCase().includes(text))
     .sort((a, b) => highestUrgencyOf(b) - highestUrgencyOf(a));
   const [shown, pages] = usePages(found, ROWS_SHOWN, noun);
   if (subjects.length && !found.length) return html`<p class="empty">No matches.</p>`;
-  return html`<ul>${shown.map(rowOf)}</ul>${pages}`;
+  return html`<ul>${shown.map((each) => rowOf(each, change))}</ul>${pages}`;
 }
 
 /** @param {server.QuotaSubject} subject */
@@ -132,21 +135,26 @@ function defaultOf({ meters, onlyWarns }) {
 function useQuotas() {
   const [list, setList] = useState(/** @type {server.Quotas | null | undefined} */ (undefined));
   const [error, setError] = useState("");
-  usePolling(async (signal) => {
+  const latest = useRef(0); // the number of the latest request
+  const load = async () => {
+    const number = ++latest.current;
     try {
-      setList(await ask("quotas", {}, signal));
+      const answer = await ask("quotas", {});
+      if (number !== latest.current) return;
+      setList(answer);
       setError("");
     } catch (failure) {
       const isUnsupported = hasCode(failure, Code.UNIMPLEMENTED);
       if (isUnsupported) setList(null);
       setError(isUnsupported ? "" : messageOf(failure));
     }
-  }, POLL_S);
-  return { list, error };
+  };
+  usePolling(load, POLL_S);
+  return { list, error, load };
 }
 
 export function View() {
-  const { list, error } = useQuotas();
+  const { list, error, load } = useQuotas();
   const ofKind = (/** @type {string} */ kind) => list?.subjects.filter((each) => each.kind === kind) ?? [];
   const [prefixes, users, [everyUser]] = ["prefix", "user", "every_user"].map(ofKind);
   const [auth] = useAnswer(() => ask("users", {}), [!list, !users.length]); // users appear with authentication
@@ -154,30 +162,34 @@ export function View() {
   const search = useRef(/** @type {HTMLInputElement | null} */ (null));
   useShortcut("/", "Search prefixes and users", () => search.current?.select());
   const alert = error && html`<p class="error" role="alert">${error}</p>`;
-  if (!list) return html`<div class="quotas">${alert}${list === null && emptyState("gauge", UNSUPPORTED)}</div>`;
+  if (list === null) return html`<div class="quotas">${alert}${emptyState("gauge", UNSUPPORTED)}</div>`;
+  if (!list) return html`<div class="quotas">${alert || html`<p class="muted">Loading…</p>`}</div>`;
+  /** @type {Change} */
+  const change = Boolean(auth?.isComplete) && !session.isReadOnly && ((operation) => operation.then(load));
   const hasUserLimits = everyUser || users.some(({ meters }) => meters.some(({ limit }) => limit !== null));
   const count = prefixes.length + users.length;
   return html`<div class="quotas">
     ${alert}
     ${list.notes.map((note) => html`<p class="card note" role="note">${icon("warning")}${sentence(note)}</p>`)}
-    ${
-      (count > 1 || filter) &&
-      html`<div class="toolbar">
-        <input ref=${search} type="search" placeholder="Search" aria-label="Search prefixes and users"
-          spellcheck=${false} value=${filter} onInput=${withValue(setFilter)} />
-      </div>`
-    }
+    <div class="toolbar">
+      ${
+        (count > 1 || filter) &&
+        html`<input ref=${search} type="search" placeholder="Search" aria-label="Search prefixes and users"
+          spellcheck=${false} value=${filter} onInput=${withValue(setFilter)} />`
+      }
+      ${change && html`<button onClick=${() => change(createQuota(list.subjects))}>${icon("plus")}New quota</button>`}
+    </div>
     <section class="card" aria-labelledby="prefixes">
       <h2 id="prefixes">${icon("folder")}Prefixes</h2>
       ${!prefixes.length && auth && (auth.isComplete ? NO_PREFIXES : NO_OWN_PREFIXES)}
-      <${Subjects} subjects=${prefixes} filter=${filter} noun="prefixes" />
+      <${Subjects} subjects=${prefixes} filter=${filter} noun="prefixes" change=${change} />
     </section>
     <section class="card" aria-labelledby="users">
       <h2 id="users">${icon("user")}Users</h2>
-      ${everyUser && defaultOf(everyUser)}
+      ${everyUser && [defaultOf(everyUser), buttonsOf(everyUser, change)]}
       ${auth && !auth.isEnabled && NO_AUTHENTICATION}
       ${auth?.isEnabled && !hasUserLimits && (auth.isComplete ? NO_USER_LIMITS : NO_OWN_LIMITS)}
-      <${Subjects} subjects=${users} filter=${filter} noun="users" />
+      <${Subjects} subjects=${users} filter=${filter} noun="users" change=${change} />
     </section>
     ${
       count > 0 &&

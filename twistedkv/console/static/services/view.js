@@ -244,6 +244,7 @@ export function View() {
   const hasAny = instances.length > 0;
   return html`<div class="services">
     ${(error || problem) && html`<p class="error" role="alert">${error || problem}</p>`}
+    ${!answer && !error && html`<p class="muted">Loading…</p>`}
     ${
       (hasAny || filter) &&
       html`<div class="toolbar">

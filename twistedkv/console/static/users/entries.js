@@ -38,12 +38,14 @@ function Granted({ label, onRevoke, children }) {
 
 /** @param {Common & {roles: string[]}} properties `roles`: all roles of the cluster */
 export function User({ name, roles, you, isEnabled, version, canChange, change }) {
-  const [answer, error] = useAnswer((signal) => call("auth/user/get", { name }, signal), [version]);
+  const [answer, error] = useAnswer((signal) => call("auth/user/get", { name, with_options: true }, signal), [version]);
   const own = answer?.roles ?? [];
   const others = roles.filter((role) => !own.includes(role));
+  const hasNoPassword = answer?.options?.no_password; // etcd does not report this
   const isNeeded = isEnabled && name === ROOT;
   return html`<li class="entry" tabindex="-1">
     <h3>${name}${name === you && html` <span class="muted">(you)</span>`}</h3>
+    ${hasNoPassword && html`<p class="muted">No password: logs in only with a certificate.</p>`}
     ${error && html`<p class="error">${error}</p>`}
     ${answer && !own.length && html`<p class="muted">No roles, so this user cannot read or write any keys.</p>`}
     <ul class="granted" aria-label="Roles of ${name}">
@@ -57,7 +59,7 @@ export function User({ name, roles, you, isEnabled, version, canChange, change }
       canChange &&
       html`<div class="toolbar">
         ${others.length > 0 && html`<button onClick=${() => change(grantRole(name, others))}>Grant role</button>`}
-        <button onClick=${() => change(changePassword(name, you))}>Password</button>
+        ${!hasNoPassword && html`<button onClick=${() => change(changePassword(name, you))}>Password</button>`}
         ${!isNeeded && html`<button class="danger" onClick=${() => change(deleteUser(name))}>Delete</button>`}
       </div>`
     }

@@ -83,7 +83,8 @@ export async function createUser() {
     action: "Create",
     act: async (fields) => {
       checkPassword(fields);
-      const { name, password, login } = fields;
+      const { password, login } = fields;
+      const name = fields.name.trim();
       const access = { prefixes: listIn(fields.prefixes), services: listIn(fields.services) };
       created = { name, ...(await ask("add-user", { name, ...access, isInvited: login === "invitation", password })) };
     },
@@ -132,7 +133,10 @@ export function grantRole(user, roles) {
   return confirm({
     title: `Grant a role to ${user}`,
     content: html`<label>Role
-      <select name="role">${roles.map((role) => html`<option>${role}</option>`)}</select>
+      <select name="role" required>
+        <option value="">Choose a role</option>
+        ${roles.map((role) => html`<option value=${role}>${role}</option>`)}
+      </select>
     </label>`,
     action: "Grant",
     act: ({ role }) => call("auth/user/grant", { user, role }),
@@ -155,7 +159,7 @@ export function createRole() {
     title: "New role",
     content: html`<label>Name<input name="name" required spellcheck=${false} autocomplete="off" autofocus /></label>`,
     action: "Create",
-    act: ({ name }) => call("auth/role/add", { name }),
+    act: ({ name }) => call("auth/role/add", { name: name.trim() }),
   });
 }
 

@@ -1,7 +1,7 @@
 // Whether a user may read or write a key, and why.
 import { useState } from "preact/hooks";
 import { ask } from "../server/api.js";
-import { messageOf } from "../server/request.js";
+import { useAnswer } from "../shared/answers.js";
 import { fieldsOf, html, withValue } from "../shared/html.js";
 import { PermissionLabel, RangeLabel, rangeOf } from "./permissions.js";
 
@@ -32,29 +32,25 @@ function Answer({ answer }) {
   </dl>`;
 }
 
-/** @param {{users: string[], isEnabled: boolean}} properties */
-export function Question({ users, isEnabled }) {
+/** @param {Record<string, string>} fields of the form @param {AbortSignal} signal @returns {Promise<Answered>} */
+async function check({ user, key, isPrefix }, signal) {
+  if (!key && !isPrefix) {
+    throw new Error("Enter a key. To check all keys, leave the field empty and select the checkbox.");
+  }
+  const range = rangeOf(isPrefix ? "prefix" : "key", key);
+  return { ...(await ask("access", { user, key: range.key, rangeEnd: range.range_end }, signal)), user, range };
+}
+
+/** @param {{users: string[], isEnabled: boolean, version: number}} properties a new `version` repeats the check */
+export function Question({ users, isEnabled, version }) {
   const [name, setName] = useState(users.length === 1 ? users[0] : "");
-  const [answer, setAnswer] = useState(/** @type {Answered | null} */ (null));
-  const [error, setError] = useState("");
+  const [asked, setAsked] = useState(/** @type {Record<string, string> | null} */ (null));
+  const [latest, error] = useAnswer(async (signal) => asked && check(asked, signal), [asked, version]);
+  const answer = error ? null : latest;
   /** @param {EventAt<HTMLFormElement>} event */
-  const submit = async (event) => {
+  const submit = (event) => {
     event.preventDefault();
-    const { user, key, isPrefix } = fieldsOf(event.currentTarget);
-    if (!key && !isPrefix) {
-      setAnswer(null);
-      setError("Enter a key. To check all keys, leave the field empty and select the checkbox.");
-      return;
-    }
-    const range = rangeOf(isPrefix ? "prefix" : "key", key);
-    try {
-      const found = await ask("access", { user, key: range.key, rangeEnd: range.range_end });
-      setAnswer({ ...found, user, range });
-      setError("");
-    } catch (failure) {
-      setAnswer(null);
-      setError(messageOf(failure));
-    }
+    setAsked({ ...fieldsOf(event.currentTarget), user: users.includes(name) ? name : name.trim() });
   };
   return html`<section class="card" aria-labelledby="question">
     <h2 id="question">Check permissions</h2>

@@ -74,7 +74,7 @@ export function View() {
     }
   };
   usePolling(async () => {
-    const status = await call("auth/status", {}).catch(() => null); // etcd before 3.7 may refuse it
+    const status = access && (await call("auth/status", {}).catch(() => null)); // etcd before 3.7 may refuse it
     const { enabled = false, authRevision } = status ?? {};
     const isSame = authRevision === access?.revision && enabled === access?.isEnabled;
     if (!authRevision || !isSame) await load();
@@ -103,12 +103,13 @@ export function View() {
   const common = { version: access?.version, you: access?.user, isEnabled: access?.isEnabled, canChange, change };
   return html`<div class="users">
     ${error && html`<p class="error" role="alert">${error} <button onClick=${load}>Try again</button></p>`}
+    ${!access && !error && html`<p class="muted">Loading…</p>`}
     ${
       access &&
       html`
         <div class="columns">
           <${Authentication} access=${access} canChange=${canChange} change=${change} />
-          ${hasUsers && html`<${Question} users=${access.users} isEnabled=${access.isEnabled} />`}
+          ${hasUsers && html`<${Question} ...${access} />`}
         </div>
         ${
           canList &&

@@ -1,24 +1,21 @@
 // Keys of etcd's old v2 API.
 import { useState } from "preact/hooks";
-import { withLineBreaksOf } from "../keys/format.js";
 import { Rows } from "../keys/rows.js";
-import { KeyTree } from "../keys/tree.js";
+import { KeyTree, levelOf } from "../keys/tree.js";
 import { ask } from "../server/api.js";
 import { session } from "../server/session.js";
-import { useAnswer } from "../shared/answers.js";
-import { fromAddress, fromText, toText } from "../shared/bytes.js";
-import { confirm, notify } from "../shared/dialogs.js";
+import { addressOf, fromAddress, fromText, toText } from "../shared/bytes.js";
 import { html } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
 import { durationLabel } from "../shared/labels.js";
 import { usePolling } from "../shared/polling.js";
-import { Secret } from "../shared/secrets.js";
 import { Splitter } from "../shared/splitter.js";
 import { loadStyles } from "../shared/styles.js";
+import { REFRESH_S, useNode, Value } from "./node.js";
+import { createNode, deleteNode, editKey } from "./operations.js";
 
 loadStyles("keys/style.css");
 
-const REFRESH_S = 5;
 const NO_SELECTION = html`<p>Select a key to see its value.</p>
   <p>Programs wrote these keys with etcd's legacy v2 API. They are separate from other keys and have no history.</p>`;
 
@@ -51,8 +48,23 @@ export function View({ path }) {
   const [tree] = useState(() => new DirectoryTree(() => redraw((count) => count + 1)));
   const refresh = () => Promise.all([tree.root, ...tree.open].map((prefix) => tree.load(prefix)));
   usePolling(refresh, REFRESH_S);
+  const mayCreate = !session.isReadOnly && tree.levels.get(tree.root)?.error === ""; // the API is enabled and permitted
+  /** @param {boolean} isDirectory */
+  const create = async (isDirectory) => {
+    const name = await createNode(text(levelOf(selected)) || tree.root, isDirectory);
+    if (!name) return;
+    location.hash = addressOf(fromText(name), "v2");
+    await Promise.all([refresh(), tree.reveal(atob(fromText(name)))]);
+  };
   return html`<div class="split ${selected ? "has-detail" : ""}">
     <section id="browser" class="browser" aria-label="Browse">
+      ${
+        mayCreate &&
+        html`<div class="toolbar">
+          <button onClick=${() => create(false)}>${icon("plus")}New key</button>
+          <button onClick=${() => create(true)}>${icon("plus")}New directory</button>
+        </div>`
+      }
       <${Rows} tree=${tree} selected=${selected} view="v2" />
     </section>
     <${Splitter} controls="browser" />
@@ -69,36 +81,12 @@ export function View({ path }) {
 
 /** @param {{name: string, onChange: () => void}} properties */
 function Detail({ name, onChange }) {
-  const [saved, setSaved] = useState(0); // how often
-  const [answer, error] = useAnswer((signal) => ask("v2", { key: name }, signal), [saved]);
+  const { node, error, reload } = useNode(name);
   if (error) return html`<h1>${name}</h1><p class="error" role="alert">${error}</p>`;
-  if (!answer) return null;
-  const { node } = answer;
-  const edit = async () => {
-    const done = await confirm({
-      title: `Edit ${name}`,
-      content: html`<label>Value
-        <textarea name="value" rows="10" spellcheck=${false} autofocus>${node.value}</textarea>
-      </label>`,
-      action: "Save",
-      act: async ({ value }) => {
-        const form = { value: withLineBreaksOf(node.value ?? "", value), prevIndex: node.modifiedIndex };
-        await ask("v2", { method: "PUT", key: name, form: node.ttl ? { ...form, ttl: node.ttl } : form });
-      },
-    });
-    if (done) setSaved(saved + 1);
-  };
+  if (!node) return html`<p class="muted">Loading…</p>`;
+  const edit = () => editKey(node).then(reload);
   const remove = async () => {
-    const done = await confirm({
-      title: `Delete ${name}?`,
-      content: node.dir && html`<p>Deletes the directory with all its keys.</p>`,
-      action: "Delete",
-      dangerous: true,
-      act: () =>
-        ask("v2", { method: "DELETE", key: name.replace(/\/$/, ""), form: node.dir ? { recursive: true } : {} }),
-    });
-    if (!done) return;
-    notify(`Deleted ${name}.`);
+    if (!(await deleteNode(node))) return;
     location.hash = "#/v2";
     onChange();
   };
@@ -116,10 +104,6 @@ function Detail({ name, onChange }) {
         <button class="danger" onClick=${remove}>${icon("trash")}Delete</button>
       </div>`
     }
-    ${
-      !node.dir &&
-      html`<${Secret} name=${fromText(name)} value=${fromText(node.value ?? "")}
-      ><pre class="value" tabindex="0">${node.value}</pre><//>`
-    }
+    ${!node.dir && html`<${Value} node=${node} />`}
   `;
 }
