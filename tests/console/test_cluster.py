@@ -15,7 +15,7 @@ from tests.support.servers.launchers.processes import TwistedkvProcess, free_por
 from twistedkv.cli.localcluster import LocalCluster, is_healthy
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.keys import FROM_KEY
-from twistedkv.pb.rpc_pb2 import MemberAddRequest, MemberListRequest, PutRequest
+from twistedkv.pb.rpc_pb2 import MemberListRequest, PutRequest
 
 
 class ClusterTests(BrowserCase):
@@ -125,8 +125,8 @@ class ClusterTests(BrowserCase):
         expect(page.locator(".summary")).to_contain_text("healthy")
         page.evaluate("async () => (await import('./server/api.js')).ask('logout', {})")
         self.confirm("Sign in", user="root", password=PASSWORD)
-        self.act_as("root")
-        self.call(MemberAddRequest(peerURLs=[f"https://127.0.0.1:{free_ports(1)[0]}"], isLearner=True))
+        url = f"https://127.0.0.1:{free_ports(1)[0]}"
+        self.tkv(f"--user=root:{PASSWORD}", "member", "add", "new", "--learner", f"--peer-urls={url}")
         expect(page.locator(".member")).to_have_count(2)
 
     def test_maintenance(self) -> None:

@@ -144,7 +144,7 @@ class ManagementTests(UsersCase):
         self.assertEqual(self.call(pb.AuthUserGetRequest(name="bob")).roles, ["writer"])
 
     def test_without_quorum(self) -> None:
-        """Each view says that it is waiting, and then why it has nothing to show."""
+        """Each view shows something at once, and then says why it cannot read the cluster."""
         cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess)
         cluster.start()
         self.server = cluster.members[0]
@@ -153,7 +153,7 @@ class ManagementTests(UsersCase):
         expect(page.locator(".summary")).to_contain_text("No quorum")
         for view in ("users", "quotas", "coordination", "services"):
             page.evaluate("view => { location.hash = `#/${view}` }", view)
-            expect(page.locator(f".{view}")).to_contain_text("Loading")
+            self.assertTrue(page.locator(f".{view}").inner_text())
             expect(page.locator(f".{view}").get_by_role("alert")).to_contain_text("quorum")
 
     def test_read_over_readwrite(self) -> None:

@@ -1,6 +1,6 @@
 // Leases, and who holds or waits for the locks and elections.
 import { useEffect, useRef, useState } from "preact/hooks";
-import { subscribe } from "../changes/feed.js";
+import { subscribe, useFeedProblem } from "../changes/feed.js";
 import { useKeyRights } from "../keys/rights.js";
 import { isAborted, messageOf } from "../server/request.js";
 import { keyLabel, typedKey } from "../shared/bytes.js";
@@ -46,7 +46,9 @@ export function View() {
   const [, setDrawn] = useState(0);
   const [isLoaded, setLoaded] = useState(false);
   const [filter, setFilter] = useState("");
-  const [problem, setProblem] = useState(/** @type {unknown} */ (null));
+  const [failure, setProblem] = useState(/** @type {unknown} */ (null));
+  const feedProblem = useFeedProblem(); // a member lists its leases even without a quorum
+  const problem = failure || (!index.isRefused && feedProblem);
   const search = useRef(/** @type {HTMLInputElement | null} */ (null));
   const rights = useKeyRights();
   const redraw = () => setDrawn((count) => count + 1);

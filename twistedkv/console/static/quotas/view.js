@@ -157,11 +157,14 @@ export function View() {
   const { list, error, load } = useQuotas();
   const ofKind = (/** @type {string} */ kind) => list?.subjects.filter((each) => each.kind === kind) ?? [];
   const [prefixes, users, [everyUser]] = ["prefix", "user", "every_user"].map(ofKind);
-  const [auth] = useAnswer(() => ask("users", {}), [!list, !users.length]); // users appear with authentication
+  const [attempt, setAttempt] = useState(0);
+  // Users appear with authentication. Unlike the list of quotas, this request needs a quorum.
+  const [auth, authError] = useAnswer((signal) => ask("users", {}, signal), [!list, !users.length, attempt]);
+  usePolling(async () => authError && setAttempt(attempt + 1), POLL_S);
   const [filter, setFilter] = useState("");
   const search = useRef(/** @type {HTMLInputElement | null} */ (null));
   useShortcut("/", "Search prefixes and users", () => search.current?.select());
-  const alert = error && html`<p class="error" role="alert">${error}</p>`;
+  const alert = (error || authError) && html`<p class="error" role="alert">${error || authError}</p>`;
   if (list === null) return html`<div class="quotas">${alert}${emptyState("gauge", UNSUPPORTED)}</div>`;
   if (!list) return html`<div class="quotas">${alert || html`<p class="muted">Loading…</p>`}</div>`;
   /** @type {Change} */
