@@ -15,7 +15,7 @@ from twistedkv.admin.quotas import QuotaReport, read_quotas_at
 from twistedkv.admin.servers import ClusterStatus, get_cluster_status
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
-from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.client.transport.endpoints import ConnectError, Endpoint
 from twistedkv.client.transport.fanout import ask_all
 from twistedkv.client.transport.retry import SERVER_FAILED
 from twistedkv.config.joining import is_replica
@@ -366,7 +366,12 @@ def _member_facts(
         return replace(found, error="another member responds at its client URL")
     if not errors:
         return replace(found, has_started=False, error="it has been added, but never started")
-    return replace(found, error=errors[-1].text, refuses=any(error.code not in SERVER_FAILED for error in errors))
+    return replace(found, error=errors[-1].text, refuses=any(map(_is_refusal, errors)))
+
+
+def _is_refusal(error: KVError) -> bool:
+    """Whether the member has refused the call or our certificate, which shows that it is up."""
+    return error.code not in SERVER_FAILED or (isinstance(error, ConnectError) and error.missing == "cert")
 
 
 def _expiry_times(members: Sequence[MemberFacts], tls: TLSConfig) -> dict[str, datetime]:

@@ -718,10 +718,12 @@ class AuthUserAddRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., password: _Optional[str] = ..., options: _Optional[_Union[_auth_pb2.UserAddOptions, _Mapping]] = ..., hashedPassword: _Optional[str] = ...) -> None: ...
 
 class AuthUserGetRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "with_options")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    WITH_OPTIONS_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    with_options: bool
+    def __init__(self, name: _Optional[str] = ..., with_options: _Optional[bool] = ...) -> None: ...
 
 class AuthUserDeleteRequest(_message.Message):
     __slots__ = ("name",)
@@ -836,12 +838,14 @@ class AuthUserAddResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class AuthUserGetResponse(_message.Message):
-    __slots__ = ("header", "roles")
+    __slots__ = ("header", "roles", "options")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
+    OPTIONS_FIELD_NUMBER: _ClassVar[int]
     header: ResponseHeader
     roles: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., roles: _Optional[_Iterable[str]] = ...) -> None: ...
+    options: _auth_pb2.UserAddOptions
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., roles: _Optional[_Iterable[str]] = ..., options: _Optional[_Union[_auth_pb2.UserAddOptions, _Mapping]] = ...) -> None: ...
 
 class AuthUserDeleteResponse(_message.Message):
     __slots__ = ("header",)

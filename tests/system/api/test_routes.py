@@ -77,7 +77,7 @@ _CONSOLE_FOR_USERS = {
     *("leases-left", "made-changes", "quotas", "revision-at", "rights", "session", "times", "users"),
     # They leave out the keys for which the user has no permission.
     *("changes", "earlier-changes", "latest", "search", "bring-back", "edit", "import", "restore"),
-    *("services", "service-changes", "earlier-service-changes"),
+    *("services", "service-changes", "earlier-service-changes", "queues"),
 }
 
 
@@ -310,6 +310,7 @@ class RouteTests(ConsoleCase):
         special = {
             "defragment": {"ids": [member_id]},
             "import": {"name": "a.json", "content": _base64('{"a": "1"}'), "from": "", "to": blog},
+            "set-quota": {"kind": "prefix", "name": blog, "limits": {"keys": "1"}, "allowsPartialName": True},
             "v2": {"key": "/a"},
         }
 

@@ -4,8 +4,8 @@ from datetime import UTC, datetime, timedelta
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from twistedkv.admin.amounts import parse_size
 from twistedkv.cli.options import ByteCount, Duration, WholeSeconds
-from twistedkv.cli.quotas.amounts import parse_size
 from twistedkv.config import types
 from twistedkv.config.load import load_config
 from twistedkv.keyspace.timeparse import parse_time

@@ -2,13 +2,12 @@
 
 from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 
-from cryptography import x509
 from twisted.internet.interfaces import IProtocol
 
 from twistedkv.api.access import AccessControl
 from twistedkv.app.member.client import own_endpoint
+from twistedkv.app.pki.files.options import name_in
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.jobs.resources import JobResources
@@ -17,7 +16,6 @@ from twistedkv.console.sessions import ConsoleSession, LoginMethod
 from twistedkv.errors import AuthFailedError, AuthNotEnabledError, Code, KVError, RPCError
 from twistedkv.pb.rpc_pb2 import AuthStatusRequest
 from twistedkv.protocols.rpc import CallPeer
-from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.reactor import Reactor
 
@@ -87,7 +85,7 @@ class MemberLogin:
     def _session_without_password(self, peer: CallPeer) -> ConsoleSession:
         """A session for the user that the browser's certificate names, or for everybody."""
         name, tls = self._user_of(peer), self._tls
-        if peer.workload or (name and self._access.applier.auth.find(_name_in(tls)) is not None):
+        if peer.workload or (name and self._access.applier.auth.find(name_in(tls.cert_file)) is not None):
             # Other members would grant the browser the rights of this member's certificate.
             tls = replace(tls, cert_file="", key_file="")
 
@@ -112,10 +110,3 @@ class MemberLogin:
             return self._accept(certified, browser.host, browser.port, browser.workload)
 
         return Channel([own_endpoint(self._name, accept)], self._reactor, tls, user=user, password=password)
-
-
-def _name_in(tls: TLSConfig) -> str:
-    """The common name of the certificate; empty if there is none."""
-    if not tls.cert_file:
-        return ""
-    return common_name(x509.load_pem_x509_certificate(Path(tls.cert_file).read_bytes())) or ""

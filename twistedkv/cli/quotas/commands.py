@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import click
 from click.shell_completion import CompletionItem
 
+from twistedkv.admin.amounts import NONE, parse_count, parse_rate, parse_size
 from twistedkv.admin.quotas import QuotaKind, QuotaSubject, QuotaUsage, merge, quoted_name, read_quotas, set_quota
 from twistedkv.cli.arguments import partial_name_option
 from twistedkv.cli.command import Group, current_settings
@@ -15,7 +16,6 @@ from twistedkv.cli.encoding import key_bytes, key_text
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.kv.prefixes import refuse_partial_name
 from twistedkv.cli.output import show
-from twistedkv.cli.quotas.amounts import NONE, parse_count, parse_rate, parse_size
 from twistedkv.cli.quotas.views import show_notes, show_report, subject_value
 from twistedkv.cli.session import run_connected
 from twistedkv.client import methods

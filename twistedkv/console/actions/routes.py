@@ -74,6 +74,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "service-changes": services.read_service_changes,
     "services": services.read_services,
     "session": describe_session,
+    "set-quota": quotas.change_quota,
     "stop": jobs.stop_job,
     "timeline": folders.read_timeline,
     "times": history.read_times,

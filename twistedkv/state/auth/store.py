@@ -289,7 +289,8 @@ class AuthStore:
 
     @apply.register
     def _get_user(self, request: pb.AuthUserGetRequest) -> pb.AuthUserGetResponse:
-        return pb.AuthUserGetResponse(roles=self._user(request.name).roles)
+        user = self._user(request.name)
+        return pb.AuthUserGetResponse(roles=user.roles, options=user.options if request.with_options else None)
 
     @apply.register
     def _list_users(self, request: pb.AuthUserListRequest) -> pb.AuthUserListResponse:

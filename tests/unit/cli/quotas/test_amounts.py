@@ -2,7 +2,7 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.cli.quotas.amounts import parse_count, parse_rate, parse_size
+from twistedkv.admin.amounts import parse_count, parse_rate, parse_size
 
 
 class AmountTests(SynchronousTestCase):

@@ -3,10 +3,13 @@
 from pathlib import Path
 from typing import Final
 
+from cryptography import x509
+
 from twistedkv.app.pki.files.directory import CertificateFiles
 from twistedkv.config.options import Config
+from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.contexts import TLSConfig
-from twistedkv.protocols.tls.issued import PEER_NAME
+from twistedkv.protocols.tls.issued import PEER_NAME, SERVER_NAME
 
 _DAYS_A_YEAR: Final = 365
 
@@ -36,12 +39,23 @@ def tls_for_other_members(config: Config) -> TLSConfig:
     """The certificates with which this member connects to the client URLs of the others.
 
     Like etcd, the member uses its server certificate. But a server certificate that twistedkv has created is for
-    servers only, so the member then uses its client certificate.
+    servers only, so the member then uses its client certificate. If it was given its files, as by ``tkv cluster``, it
+    uses its peer certificate, provided that clients and peers have the same CA.
     """
     own = own_files(config)
     if Path(config.cert_file) == own.server.certificate:
         return TLSConfig(str(own.client.certificate), str(own.client.key), config.trusted_ca_file)
+    has_one_ca = config.peer_cert_file and config.peer_trusted_ca_file == config.trusted_ca_file
+    if has_one_ca and name_in(config.cert_file) == SERVER_NAME:
+        return TLSConfig(config.peer_cert_file, config.peer_key_file, config.trusted_ca_file)
     return TLSConfig(config.cert_file, config.key_file, config.trusted_ca_file)
+
+
+def name_in(cert_file: str) -> str:
+    """The common name of the certificate in this file; empty if there is no file or no name."""
+    if not cert_file:
+        return ""
+    return common_name(x509.load_pem_x509_certificate(Path(cert_file).read_bytes())) or ""
 
 
 def tls_for_peers(config: Config) -> TLSConfig:

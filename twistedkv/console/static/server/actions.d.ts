@@ -23,7 +23,7 @@ declare namespace server {
     health: [Empty, { health: Health; members: string[] }];
     holding: [{ name: string; revision: string }, Start];
     latest: [{ after: string; deletedIn?: string }, Latest<LatestChange>];
-    leases: [{ ids: string[] }, Lease[]];
+    leases: [{ ids: string[]; searched: string }, Lease[]];
     "leases-left": [{ ids: string[] }, Record<string, number | null>];
     level: [{ prefix: string; flat: boolean; after?: string }, Level];
     login: [{ user?: string; password?: string }, Empty];
@@ -41,6 +41,7 @@ declare namespace server {
     "service-changes": [{ after: string }, Latest<ServiceChange>];
     services: [Empty, Services];
     session: [Empty, Session];
+    "set-quota": [QuotaChange, null];
     stop: [{ job: string }, null];
     timeline: [{ prefix: string }, { oldest: number; newest: number; hasTimes: boolean }];
     times: [{ revisions: string[] }, Record<string, number>];
@@ -204,7 +205,13 @@ declare namespace server {
   // Leases and locks
   type Lease = { id: string; ttl: number; granted: number; count: number; keys: string[]; queues: string[] };
   type Contender = { key: string; value: string; bytes: number; lease: string; revision: string; isRegular: boolean };
-  type Queue = { name: string; count: number; contenders: Contender[]; consul?: { key: string; holder: string } };
+  type Queue = {
+    name: string;
+    count: number;
+    contenders: Contender[];
+    isRefused?: boolean;
+    consul?: { key: string; holder: string };
+  };
   type Start = { time: number; isEarlier: boolean };
 
   // Users
@@ -226,10 +233,18 @@ declare namespace server {
     kind: "prefix" | "every_user" | "user";
     name: string;
     onlyWarns: boolean;
+    ownQuota: { onlyWarns: boolean } | null;
     isExempt: boolean;
     refused: number;
     warned: number;
     meters: Meter[];
+  };
+  type QuotaChange = {
+    kind: string;
+    name: string;
+    limits: Record<string, string>;
+    onlyWarns?: boolean;
+    allowsPartialName: boolean;
   };
   type Quotas = { subjects: QuotaSubject[]; notes: string[]; isOneMember: boolean };
 

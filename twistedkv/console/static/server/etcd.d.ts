@@ -29,7 +29,10 @@ declare namespace etcd {
     "auth/user/add": [{ name: string; password?: string; options?: { no_password: boolean } }, Header];
     "auth/user/changepw": [{ name: string; password: string }, Header];
     "auth/user/delete": [{ name: string }, Header];
-    "auth/user/get": [{ name: string }, { roles?: string[] }];
+    "auth/user/get": [
+      { name: string; with_options?: boolean },
+      { roles?: string[]; options?: { no_password?: boolean } },
+    ];
     "auth/user/grant": [{ user: string; role: string }, Header];
     "auth/user/revoke": [{ name: string; role: string }, Header];
     "kv/deleterange": [Range, Header & { deleted?: string }];
