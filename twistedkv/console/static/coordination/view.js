@@ -1,6 +1,6 @@
 // Leases, and who holds or waits for the locks and elections.
 import { useEffect, useRef, useState } from "preact/hooks";
-import { subscribe } from "../changes/feed.js";
+import { subscribe, useFeedProblem } from "../changes/feed.js";
 import { useKeyRights } from "../keys/rights.js";
 import { isAborted, messageOf } from "../server/request.js";
 import { keyLabel, typedKey } from "../shared/bytes.js";
@@ -46,13 +46,16 @@ export function View() {
   const [, setDrawn] = useState(0);
   const [isLoaded, setLoaded] = useState(false);
   const [filter, setFilter] = useState("");
-  const [problem, setProblem] = useState(/** @type {unknown} */ (null));
+  const [failure, setProblem] = useState(/** @type {unknown} */ (null));
+  const feedProblem = useFeedProblem(); // a member lists its leases even without a quorum
+  const problem = failure || (!index.isRefused && feedProblem);
   const search = useRef(/** @type {HTMLInputElement | null} */ (null));
   const rights = useKeyRights();
   const redraw = () => setDrawn((count) => count + 1);
   useShortcut("/", "Search leases and locks", () => search.current?.select());
 
   const text = filter.trim().toLowerCase();
+  index.searched = typedKey(text);
   /** @param {string} label */
   const matches = (label) => label.toLowerCase().includes(text);
   const names = index.isRefused
@@ -109,7 +112,7 @@ export function View() {
       html`<section aria-labelledby="leases" tabindex="-1">
         <h2 id="leases">${icon("clock")}Leases</h2>
         ${!isLoaded && !problem && !leases.length && LOADING}
-        ${isLoaded && !leases.length && (text ? NO_MATCH : NO_LEASES)}
+        ${isLoaded && !leases.length && (index.unsearched.length ? LOADING : text ? NO_MATCH : NO_LEASES)}
         <ul class="leases">${shownLeases.map(
           (lease) => html`<${Lease} key=${lease.id} index=${index} lease=${lease}
             rights=${rights} onChange=${redraw} onError=${setProblem} />`,

@@ -53,6 +53,11 @@ export function keyLabel(base64) {
     return atob(base64)
       .replace(HIDDEN, escapeBytes)
       .replace(/[^ -~]/g, escapeBytes);
+  return nameLabel(text);
+}
+
+/** The same for a name that is text, such as that of a user. @param {string} text */
+export function nameLabel(text) {
   return text.replace(HIDDEN, (hidden) => escapeBytes(atob(fromText(hidden))));
 }
 

@@ -1,8 +1,10 @@
 // Dialogs that change users, roles and authentication. Each function resolves to true if the change was made.
+
 import { useState } from "preact/hooks";
 import { ask, call } from "../server/api.js";
 import { session } from "../server/session.js";
 import { useAnswer } from "../shared/answers.js";
+import { nameLabel } from "../shared/bytes.js";
 import { confirm, inform } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
 import { PermissionLabel, rangeOf, SCOPES } from "./permissions.js";
@@ -83,7 +85,8 @@ export async function createUser() {
     action: "Create",
     act: async (fields) => {
       checkPassword(fields);
-      const { name, password, login } = fields;
+      const { password, login } = fields;
+      const name = fields.name.trim();
       const access = { prefixes: listIn(fields.prefixes), services: listIn(fields.services) };
       created = { name, ...(await ask("add-user", { name, ...access, isInvited: login === "invitation", password })) };
     },
@@ -101,7 +104,7 @@ export async function createUser() {
 export function changePassword(name, you) {
   const nextStep = session.hasPassword ? "sign in again" : "start the console again with the new password";
   return confirm({
-    title: `New password for ${name}`,
+    title: `New password for ${nameLabel(name)}`,
     content: html`
       <p>Programs that log in as ${name} need the new password from then on.</p>
       ${name === you && html`<p>You are ${name}, so ${nextStep} afterwards.</p>`}
@@ -118,7 +121,7 @@ export function changePassword(name, you) {
 /** @param {string} name */
 export function deleteUser(name) {
   return confirm({
-    title: `Delete the user ${name}?`,
+    title: `Delete the user ${nameLabel(name)}?`,
     content: html`<p>Programs that log in as ${name} will be rejected. A role that was created with this user is
       deleted too, unless others have it. No keys are deleted.</p>`,
     action: "Delete",
@@ -130,9 +133,12 @@ export function deleteUser(name) {
 /** @param {string} user @param {string[]} roles that the user does not have */
 export function grantRole(user, roles) {
   return confirm({
-    title: `Grant a role to ${user}`,
+    title: `Grant a role to ${nameLabel(user)}`,
     content: html`<label>Role
-      <select name="role">${roles.map((role) => html`<option>${role}</option>`)}</select>
+      <select name="role" required>
+        <option value="">Choose a role</option>
+        ${roles.map((role) => html`<option value=${role}>${nameLabel(role)}</option>`)}
+      </select>
     </label>`,
     action: "Grant",
     act: ({ role }) => call("auth/user/grant", { user, role }),
@@ -142,7 +148,7 @@ export function grantRole(user, roles) {
 /** @param {string} name @param {string} role */
 export function revokeRole(name, role) {
   return confirm({
-    title: `Revoke the role ${role} from ${name}?`,
+    title: `Revoke the role ${nameLabel(role)} from ${nameLabel(name)}?`,
     content: html`<p>${name} keeps only the permissions of the remaining roles.</p>`,
     action: "Revoke",
     dangerous: true,
@@ -155,14 +161,14 @@ export function createRole() {
     title: "New role",
     content: html`<label>Name<input name="name" required spellcheck=${false} autocomplete="off" autofocus /></label>`,
     action: "Create",
-    act: ({ name }) => call("auth/role/add", { name }),
+    act: ({ name }) => call("auth/role/add", { name: name.trim() }),
   });
 }
 
 /** @param {string} role */
 export function deleteRole(role) {
   return confirm({
-    title: `Delete the role ${role}?`,
+    title: `Delete the role ${nameLabel(role)}?`,
     content: html`<p>The role is revoked from all users who have it.</p>`,
     action: "Delete",
     dangerous: true,
@@ -193,7 +199,7 @@ function PermissionFields() {
 /** @param {string} name */
 export function grantPermission(name) {
   return confirm({
-    title: `New permission for the role ${name}`,
+    title: `New permission for the role ${nameLabel(name)}`,
     content: html`<${PermissionFields} />`,
     action: "Grant",
     act: ({ kind, scope, first, end }) =>
@@ -205,7 +211,7 @@ export function grantPermission(name) {
 export function revokePermission(role, permission) {
   const { key, range_end } = permission;
   return confirm({
-    title: `Revoke a permission from the role ${role}?`,
+    title: `Revoke a permission from the role ${nameLabel(role)}?`,
     content: html`<p><${PermissionLabel} permission=${permission} /></p>`,
     action: "Revoke",
     dangerous: true,
