@@ -37,6 +37,9 @@ class ImportDialogTests(FolderCase):
         for name, content, folder, keys in (
             ("src (1).json", export_of("src/db/a", "src/db/b"), "src/", ["dst/db/a", "dst/db/b"]),
             ("app.toml", "[db]\nport = 1\n", "", ["dst/db/port"]),
+            ("src-db-2027-01-09.json", export_of("src/db/a"), "src/db/", ["dst/a"]),
+            ("dst-eu.json", export_of("dst/eu/own"), "dst/", ["dst/eu/own"]),
+            ("backup.json", export_of("src/db/c"), "src/", ["dst/db/c"]),
             ("other.json", export_of("src/a", "src/db/b"), "src/", ["dst/a", "dst/db/b"]),
         ):
             self.choose_file(name, content)

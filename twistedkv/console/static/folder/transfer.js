@@ -43,8 +43,9 @@ const exportName = (folder) => folder.match(/[\p{L}\p{N}_]+/gu)?.join("-") ?? "k
  */
 function sourceOf(deepest, fileName, destination) {
   const folders = [...deepest.matchAll(/\//g)].map(({ index }) => deepest.slice(0, index + 1));
-  const stem = fileName.split(/[ .(]/)[0];
-  return folders.find((each) => exportName(each) === stem) ?? folders.find((each) => each === destination) ?? deepest;
+  if (folders.includes(destination)) return destination; // the keys return to where they were
+  const isNamed = (/** @type {string} */ folder) => `${exportName(fileName)}-`.startsWith(`${exportName(folder)}-`);
+  return folders.findLast(isNamed) ?? folders[destination.split("/").length - 2] ?? deepest;
 }
 
 /** @param {{parameters: {prefix: string, revision: string}}} properties */
@@ -129,7 +130,7 @@ function ImportFields({ prefix, plan, problem, onChange }) {
       <label>Destination folder
         <input value=${to} placeholder="none" spellcheck=${false} onInput=${withValue(setTo)} />
       </label>
-      <label>Source folder in the file
+      <label>Source folder in the file${from && typedFrom === null && " (suggested)"}
         <input value=${from} placeholder="the whole file" spellcheck=${false} onInput=${withValue(setFrom)} />
       </label>
     </div>

@@ -83,7 +83,7 @@ export async function copyKeys(name, moves, isLevel = false, revision = 0) {
     parameters: null,
     title: `${verb} ${label}${revision ? ` as of revision ${revision}` : ""}`,
     verb,
-    about: "Existing keys are not replaced.",
+    about: moves ? "A key is skipped if its new name belongs to a key that stays." : "Existing keys are not replaced.",
     Fields,
     hidesValues: looksSecret(name),
   });

@@ -30,6 +30,8 @@ const CHOICES = [
 
 /** @param {{plan: server.Plan}} properties */
 export function Counts({ plan }) {
+  const moved = plan.kind === "rename" ? plan.created + plan.changed : 0; // a key may take the old name of another
+  if (moved) return html`<span class="badge">${numberLabel(moved)} to rename</span>`;
   const actions = /** @type {const} */ (["created", "changed", "deleted"]).filter((action) => plan[action]);
   const badges = actions.map((action) => {
     const { colour, label } = ACTIONS[action];
