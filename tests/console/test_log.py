@@ -71,6 +71,18 @@ class ChangeLogTests(SharedServerCase):
             expect(names).to_have_text([*newest_first("/a/", 5), "/a/first"])
         expect(self.page.locator(".gap").first).to_contain_text("compacted")
 
+    def test_hidden_tab(self):
+        """A hidden tab gives up its connection, and catches up when it is shown again."""
+        names = self.watch()
+        hide = "value => Object.defineProperty(document, 'hidden', {value, configurable: true}) && null"
+        with self.page.expect_event("requestfailed", lambda request: request.url.endswith("/changes")):
+            self.page.evaluate(hide, True)
+            self.return_to(self.page)
+        self.put("/a/meanwhile")
+        self.page.evaluate(hide, False)
+        self.return_to(self.page)
+        expect(names).to_have_text(["/a/meanwhile", "/a/first"])
+
     def test_address(self):
         """The prefix is in the address, so Back returns to it. Any character may be in it."""
         self.open_with({"100%/配置": "配置" * 100, "other": ""})
@@ -104,6 +116,23 @@ class SignedOutLogTests(MemberConsoleCase, BrowserCase):
         self.sign_in("root")
         expect(names).to_have_text([*newest_first("config/", 20), "config/web"])
         expect(page.locator(".gap")).to_have_count(0)
+
+    def test_other_permissions(self):
+        """The list and the tree follow the permissions of the user."""
+        self.enable_authentication()
+        page = self.open_page(f"{self.server.endpoint}/ui/#/changes")
+        self.sign_in("alice")
+        names = page.locator(".log .name a")
+        expect(names).to_have_text(["config/web"])
+        self.act_as("root")
+        self.call(pb.AuthRoleGrantPermissionRequest(name="alice", perm={"key": b"new/", "range_end": b"new0"}))
+        self.call(*transactions("new/", 1), *transactions("config/", 1))
+        expect(names).to_have_text(["config/0000", "new/0000", "config/web"])
+        page.get_by_role("link", name="Keys", exact=True).click()
+        expect(page.get_by_role("treeitem")).to_have_count(2)
+        self.call(pb.AuthRoleRevokePermissionRequest(role="alice", key=b"config/", range_end=b"config0"))
+        expect(page.get_by_role("treeitem")).to_have_count(1)
+        expect(page.get_by_role("alert")).to_have_count(0)
 
 
 class FailoverLogTests(BrowserCase):

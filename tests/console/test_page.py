@@ -59,6 +59,17 @@ class PageTests(SharedServerCase):
         self.page.get_by_role("searchbox").fill(r"x/a\x20\x20")
         expect(self.page.get_by_role("treeitem")).to_have_text([r"a\x20\x20b"])
 
+    def test_dialog_without_response(self) -> None:
+        """A dialog cannot be cancelled after its request was sent. If no response comes, it says so and can close."""
+        page = self.open_page(self.address)
+        page.route("**/edit", lambda route: None)
+        self.press("New key")
+        self.confirm("Create", name="k")
+        expect(page.get_by_role("button", name="Cancel")).to_be_disabled()
+        expect(self.dialog().get_by_role("alert")).to_be_visible(timeout=40_000)
+        self.confirm("Close")
+        expect(page.get_by_role("dialog")).to_have_count(0)
+
     def test_left_stream(self) -> None:
         """A stream ends when the page stops reading it, not only when the tab is closed."""
         page = self.open_page(self.address)

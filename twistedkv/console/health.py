@@ -5,6 +5,7 @@ from typing import Literal, NamedTuple
 
 from twistedkv.admin.facts import MemberFacts, count_votes
 from twistedkv.admin.servers import ALARM
+from twistedkv.console.outages import describe_text
 from twistedkv.errors import AuthFailedError, KVError, UserEmptyError
 
 
@@ -21,7 +22,7 @@ def health_after(error: KVError) -> ClusterHealth:
         return ClusterHealth("not signed in", "The cluster requires a user. Start the console again with --user NAME.")
     if isinstance(error, AuthFailedError):
         return ClusterHealth("not signed in", "The cluster does not accept this user name and password.")
-    return ClusterHealth("unreachable", error.text)
+    return ClusterHealth("unreachable", describe_text(error.text))
 
 
 def health_of(members: Sequence[MemberFacts]) -> ClusterHealth:

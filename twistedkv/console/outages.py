@@ -27,8 +27,10 @@ _EXPLANATIONS: Final = {
     errors.FutureRevisionError.text: "this revision does not exist yet",
     errors.LeaseNotFoundError.text: "the lease has expired or was revoked",
     errors.NoSpaceError.text: "the database is full; the Cluster tab explains how to free space",
+    errors.PermissionDeniedError.text: "you do not have permission to do this",
     errors.RequestTooLargeError.text: "the change is larger than the cluster's --max-request-bytes allows",
     errors.UnhealthyError.text: "too few members have been connected for the last seconds; wait and try again",
+    errors.UserEmptyError.text: "this member does not know your user; `tkv ui` shows its details",
 }
 
 
@@ -48,6 +50,11 @@ def describe_error(error: KVError) -> str:
 
 
 def _plain(error: KVError) -> str:
-    if isinstance(error, errors.PermissionDeniedError):
-        return f"you do not have permission to {error.action or 'do this'}"
-    return _EXPLANATIONS.get(error.text) or _SOURCE.sub("", error.text)
+    if isinstance(error, errors.PermissionDeniedError) and error.action:
+        return f"you do not have permission to {error.action}"
+    return describe_text(error.text)
+
+
+def describe_text(text: str) -> str:
+    """The same for an error of which only the text is known."""
+    return _EXPLANATIONS.get(text) or _SOURCE.sub("", text)

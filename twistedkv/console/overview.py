@@ -13,6 +13,7 @@ from twistedkv.admin.probe import ScrapedMetrics
 from twistedkv.admin.servers import ALARM
 from twistedkv.admin.space import memory_use, quota_used_bytes
 from twistedkv.console.health import alarms_of, health_of
+from twistedkv.console.outages import describe_text
 
 _DATABASES: Final = {
     "sqlite": "SQLite",
@@ -67,7 +68,7 @@ def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
         "isLearner": member.is_learner,
         "isReplica": member.is_replica,
         "isUp": member.is_up,
-        "error": member.error,
+        "error": describe_text(member.error),
         "urls": sorted(endpoint.text for endpoint in advertised),
     }
     status = member.status

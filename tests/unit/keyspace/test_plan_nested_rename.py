@@ -68,3 +68,12 @@ class NestedRenameTests(PlanCase):
         receipt = self.apply(self.rename(b"n/", b"n/old/")).receipt
         self.put(b"n/old/a", b"theirs")
         self.assertEqual(self.run_now(kinds.plan_undo(self.planner(), receipt)).count, 0)
+
+    def test_chains_of_different_lengths(self) -> None:
+        """No transaction has too many operations, although some keys move alone and others together."""
+        for number in range(200):
+            self.put(b"q/%03d" % number)
+        for number in range(100, 150):
+            self.put(b"q/old/%03d" % number, b"old")
+        after = {b"q/old/" + key[2:]: content for key, content in self.state().items()}
+        self.check(self.rename(b"q/", b"q/old/"), after, 250)

@@ -21,10 +21,12 @@ from twistedkv.console.permissions import readable_below
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import CompactedError, FutureRevisionError, KVError
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
 
 _BATCH_S: Final = 0.2  # The changes within this time are sent together.
 _IDLE_S: Final = 3.0  # After this time without changes, the stream checks whether the cluster can be reached.
+_PERMISSIONS_S: Final = 5.0  # The interval at which the stream checks whether a restricted user may read other keys.
 _DEFAULT_LIMIT: Final = 100  # The number of changes in an answer, unless the page asks for another one.
 _MAX_LIMIT: Final = 500
 _MAX_MISSED: Final = 1000  # A stream is resumed only if it has missed at most this many revisions.
@@ -40,16 +42,18 @@ async def watch_changes(session: ConsoleSession, parameters: Mapping[str, Any]) 
 
     A batch has its ``revision``, the latest ``changes``, the number of earlier changes that were ``skipped``, and the
     ``skippedLeases`` of the keys that those created. All changes after the revision of an empty batch will follow. The
-    first batch is empty. While the cluster cannot be reached, a line with ``problem`` says why.
+    first batch is empty, and has the watched ``ranges``; the stream ends if the user's permissions change them. While
+    the cluster cannot be reached, a line with ``problem`` says why.
 
     Args:
         parameters: the ``prefix`` of the keys; the ``limit`` for the changes in a batch; ``after`` to continue after a
             revision, unless too many have followed. Otherwise, the changes begin now.
     """
     after, batch = number_of(parameters, "after", 0), _Batch(_limit_of(parameters))
-    ranges = await readable_below(session, bytes_of(parameters, "prefix", ""))
+    prefix, clock = bytes_of(parameters, "prefix", ""), session.channel.reactor
+    ranges = await readable_below(session, prefix)
     after = await _starting_point(session.channel, ranges[0][0], after)
-    yield {"revision": str(after), "skipped": 0, "changes": []}
+    yield {"revision": str(after), "skipped": 0, "changes": [], "ranges": repr(ranges)}
     # Progress notices let a watch of keys that rarely change continue after a compaction.
     requests = [
         pb.WatchCreateRequest(key=key, range_end=end, start_revision=after + 1, progress_notify=True)
@@ -58,17 +62,21 @@ async def watch_changes(session: ConsoleSession, parameters: Mapping[str, Any]) 
     watchers = [Watcher(session.channel, request) for request in requests]
     for watcher in watchers:
         Deferred.fromCoroutine(_collect(watcher, batch)).addErrback(lambda failure: batch.fail(failure.value))
-    problem = ""
+    problem, checked_s = "", clock.seconds()
     try:
         while True:
-            if await batch.is_ready(session.channel.reactor):
+            if await batch.is_ready(clock):
                 if len(watchers) > 1:
-                    await _wait_for_all(watchers, batch.close(), session.channel.reactor)
+                    await _wait_for_all(watchers, batch.close(), clock)
                 yield batch.take()
-                await deferLater(session.channel.reactor, _BATCH_S)
+                await deferLater(clock, _BATCH_S)
             elif (found := await _problem(session.channel)) != problem:
                 problem = found
                 yield {"problem": problem}
+            if not problem and ranges != [prefix_range(prefix)] and clock.seconds() - checked_s >= _PERMISSIONS_S:
+                if await readable_below(session, prefix) != ranges:
+                    return
+                checked_s = clock.seconds()
     finally:
         for watcher in watchers:
             watcher.cancel()

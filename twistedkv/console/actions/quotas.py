@@ -52,7 +52,9 @@ async def change_quota(session: ConsoleSession, parameters: Mapping[str, Any]) -
         try:
             amount = parse(text)
         except ValueError as error:
-            raise RPCError(Code.INVALID_ARGUMENT, f'invalid limit "{text}": {error}') from error
+            raise RPCError(
+                Code.INVALID_ARGUMENT, f'invalid limit "{text}" for {name.removeprefix("size_")}: {error}'
+            ) from error
         if amount is None:
             request.lifted.append(name)
         else:

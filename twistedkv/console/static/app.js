@@ -127,6 +127,7 @@ function App({ session }) {
   useShortcut("?", "Show keyboard shortcuts", showHelp);
   useEffect(() => {
     document.title = `${view.title} · ${session.name || session.servers[0]}`;
+    document.querySelector("header [aria-current]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
   }, [view]);
   const tabs = VIEWS.filter((each) => !each.isOptional || hasV2Keys || each === view).map((each) => {
     const lastPath = each === view ? "" : lastPaths[each.name]; // the tab of the current view leads to its beginning

@@ -195,18 +195,17 @@ class Planner:
         """Divide the plan into transactions that the server accepts. Changes nothing."""
         await self._admit()
         plan, units = self.plan, self.plan.units
-        max_units, max_bytes = len(units), self.request_bytes or _USUAL_REQUEST_BYTES
+        max_operations, max_bytes = units.operations(range(len(units))), self.request_bytes or _USUAL_REQUEST_BYTES
         while True:
-            plan.parts = units.parts(max_units, max_bytes)
+            plan.parts = units.parts(max_operations, max_bytes)
             joined = [part for part in plan.parts if len(part) > 1]  # A single unit has already been tried.
             if not joined:
                 return plan
-            longest, largest = max(joined, key=len), max(joined, key=units.request_bytes)
+            longest, largest = max(joined, key=units.operations), max(joined, key=units.request_bytes)
             keys = [compare.key for compare in units.request(longest).compare]
             room_bytes = _MESSAGE_BYTES if len(plan.parts) > 1 else 0
             if not await self._allows_operations(keys):
-                usual = USUAL_TXN_OPS * len(longest) // len(keys)
-                max_units = usual if len(longest) > usual else len(longest) // 2
+                max_operations = USUAL_TXN_OPS if len(keys) > USUAL_TXN_OPS else len(keys) // 2
             elif not await self.probe.fits(units.request_bytes(largest) + room_bytes, keys[0]):
                 max_bytes = units.request_bytes(largest) // 2
             else:
@@ -267,7 +266,7 @@ class Planner:
             if len(request) > max_bytes:
                 self._omit(unit, OmissionReason.TOO_LARGE)
                 continue
-            self.plan.units.add(request)
+            self.plan.units.add(request, operations=len(unit.changes))
             for change in unit.changes:
                 self._note(change)
                 await self._pause_after_check(change)

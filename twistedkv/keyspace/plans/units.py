@@ -85,13 +85,15 @@ class AtomicUnits:
         self._runs: dict[int, Sequence[bytes]] = {}  # The keys of the units that delete a range.
         # For each unit and for the next one to be added, the bytes of the events of all earlier runs.
         self._event_starts = array("q", [0])
+        self._operation_starts = array("q", [0])  # The same for the operations of all earlier units.
         self.size_bytes = 0
 
     def __len__(self) -> int:
         return len(self._requests)
 
-    def add(self, request: bytes, run: Sequence[bytes] = ()) -> None:
-        """Add a unit. If it deletes a range, ``run`` has the keys in that range."""
+    def add(self, request: bytes, run: Sequence[bytes] = (), operations: int = 1) -> None:
+        """Add a unit, with a condition for each operation. If it deletes a range, ``run`` has the keys in it."""
+        self._operation_starts.append(self._operation_starts[-1] + operations)
         keys_bytes = sum(map(len, run))
         self._event_starts.append(self._event_starts[-1] + keys_bytes + _EVENT_BYTES * len(run))
         if run:
@@ -108,11 +110,15 @@ class AtomicUnits:
         """The size of the transaction of these units."""
         return self._requests.size_of(part)
 
+    def operations(self, part: range) -> int:
+        """The number of operations in the transaction of these units."""
+        return self._operation_starts[part.stop] - self._operation_starts[part.start]
+
     def runs(self, part: range) -> dict[bytes, Sequence[bytes]]:
         """The keys that these units delete by ranges, by the start of each range."""
         return {self._runs[number][0]: self._runs[number] for number in part if number in self._runs}
 
-    def parts(self, max_units: int, max_bytes: int) -> list[range]:
+    def parts(self, max_operations: int, max_bytes: int) -> list[range]:
         """Divide the units into transactions.
 
         The bounds are found by bisection, because a loop over all units would stall a member.
@@ -121,7 +127,7 @@ class AtomicUnits:
         first = 0
         while first < len(self):
             fitting = min(
-                first + max_units,
+                _end_within(self._operation_starts, first, max_operations),
                 self._requests.end_within(first, max_bytes),
                 _end_within(self._event_starts, first, MAX_RUN_BYTES),
             )
@@ -130,6 +136,6 @@ class AtomicUnits:
         return parts
 
 
-def _end_within(starts: Sequence[int], first: int, max_bytes: int) -> int:
-    """The exclusive end of the longest run of items that starts at ``first`` and fits into ``max_bytes``."""
-    return bisect_right(starts, starts[first] + max_bytes) - 1
+def _end_within(starts: Sequence[int], first: int, limit: int) -> int:
+    """The exclusive end of the longest run of items that starts at ``first`` and fits into ``limit``."""
+    return bisect_right(starts, starts[first] + limit) - 1

@@ -13,6 +13,7 @@ const listeners = new Set();
 /** @type {AbortController | null} */
 let running = null;
 let seen = ""; // the revision up to which all changes were seen
+let ranges = ""; // of the keys that the user could read then
 let problem = "";
 
 /**
@@ -25,8 +26,8 @@ let problem = "";
 export async function watchChanges(parameters, take, report, signal) {
   while (!signal.aborted) {
     let pause = PAUSE_MS;
+    let isFirst = true;
     try {
-      let isFirst = true;
       for await (const line of follow("changes", parameters(), signal)) {
         report("problem" in line ? line.problem : "");
         if ("problem" in line) continue;
@@ -36,7 +37,7 @@ export async function watchChanges(parameters, take, report, signal) {
     } catch (error) {
       if (signal.aborted) return;
       report(messageOf(error));
-      if (hasCode(error, Code.PERMISSION_DENIED)) pause = REFUSED_PAUSE_MS;
+      if (isFirst && hasCode(error, Code.PERMISSION_DENIED)) pause = REFUSED_PAUSE_MS;
     }
     await new Promise((resolve) => setTimeout(resolve, pause));
   }
@@ -80,7 +81,8 @@ document.addEventListener("visibilitychange", update);
 
 /** @param {server.Batch} batch @param {boolean} isFirst */
 function publish(batch, isFirst) {
-  const news = { ...batch, isFirst: isFirst && batch.revision !== seen };
+  const news = { ...batch, isFirst: isFirst && (batch.revision !== seen || batch.ranges !== ranges) };
+  ranges = batch.ranges ?? ranges;
   seen = endOf(batch);
   for (const listener of [...listeners]) listener(news);
 }

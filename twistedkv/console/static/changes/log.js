@@ -26,6 +26,7 @@ export class ChangeLog {
   sections = [];
   seen = "0"; // the revision up to which each change has a line, or is in a gap
   start = "0"; // the log contains only changes after this revision
+  ranges = ""; // of the keys that the user could read when the lines were added
   limit = KEPT;
   problem = "";
 
@@ -44,15 +45,17 @@ export class ChangeLog {
     };
     /** @param {server.Batch} batch @param {boolean} isFirst */
     const take = (batch, isFirst) => {
-      if (isFirst) this.catchUp(batch.revision, signal);
+      if (isFirst) this.catchUp(batch, signal);
       else this.add(batch);
       this.seen = endOf(batch);
     };
     watchChanges(() => ({ prefix: this.prefix, limit: KEPT }), take, report, signal);
   }
 
-  /** @param {string} now the revision at which a watch has begun @param {AbortSignal} signal */
-  catchUp(now, signal) {
+  /** @param {server.Batch} batch the first one of a watch @param {AbortSignal} signal */
+  catchUp({ revision: now, ranges = "" }, signal) {
+    if (ranges !== this.ranges) this.clear(this.start);
+    this.ranges = ranges;
     if (Number(now) < Number(this.seen)) this.clear("0"); // a backup was restored
     if (now === this.seen) return;
     const section = { lines: [], gap: { after: this.seen, revision: String(Number(now) + 1), name: "" } };

@@ -1,5 +1,5 @@
 // A log of changes, to be left open on a second screen.
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { useSettled } from "../shared/answers.js";
 import { addressOf, fromAddress, keyLabel, toText, typedKey } from "../shared/bytes.js";
 import { html, withValue } from "../shared/html.js";
@@ -38,10 +38,16 @@ export function View({ path }) {
   const [, redraw] = useState(0);
   const log = useMemo(() => new ChangeLog(prefix, () => redraw((count) => count + 1)), [prefix]);
   useEffect(() => {
+    const update = () => redraw((count) => count + 1);
+    document.addEventListener("visibilitychange", update);
+    return () => document.removeEventListener("visibilitychange", update);
+  }, []);
+  const isWatching = !isPaused && !document.hidden; // without TLS, all tabs of a browser share six connections
+  useLayoutEffect(() => {
     const watch = new AbortController();
-    if (!isPaused) log.watch(watch.signal);
+    if (isWatching) log.watch(watch.signal);
     return () => watch.abort();
-  }, [log, isPaused]);
+  }, [log, isWatching]);
   const problem = !isPaused && log.problem;
   const isEmpty = log.sections.every(({ lines, gap }) => !lines.length && !gap?.isLoading);
   /** @param {Section} section */

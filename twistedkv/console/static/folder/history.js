@@ -1,12 +1,11 @@
 // The changes in a folder, newest first, with their authors and messages. An import is one entry.
 import { useState } from "preact/hooks";
 import { useLive } from "../overview/live.js";
-import { sentence } from "../plans/words.js";
 import { ask } from "../server/api.js";
 import { useAnswer } from "../shared/answers.js";
 import { addressOf, keyLabel } from "../shared/bytes.js";
 import { html } from "../shared/html.js";
-import { clockLabel, countLabel } from "../shared/labels.js";
+import { clockLabel, countLabel, sentence } from "../shared/labels.js";
 
 /** @param {server.ChangedKey} key */
 const changedKey = ({ name, change }) =>

@@ -1,12 +1,12 @@
 // What the tables of a folder have in common: their rows from the server, and the cells.
 import { useEffect, useState } from "preact/hooks";
 import { concerns, subscribe } from "../changes/feed.js";
-import { readingLabel, sentence } from "../plans/words.js";
+import { readingLabel } from "../plans/words.js";
 import { follow } from "../server/api.js";
 import { Code, hasCode, isAborted, messageOf } from "../server/request.js";
 import { addressOf, keyLabel, toBytes } from "../shared/bytes.js";
 import { html } from "../shared/html.js";
-import { countLabel, numberLabel, sizeLabel } from "../shared/labels.js";
+import { countLabel, numberLabel, sentence, sizeLabel } from "../shared/labels.js";
 
 const FIRST_ROWS = 100;
 const MAX_ROWS = 5000; // as in folders.py

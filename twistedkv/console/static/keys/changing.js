@@ -1,10 +1,12 @@
 // Changes keys that the caller has already shown to the user, and offers to undo that.
+
 import { dismiss, followJob, show } from "../plans/jobs.js";
-import { mayHaveChanged, REASONS, sentence } from "../plans/words.js";
+import { mayHaveChanged, REASONS } from "../plans/words.js";
 import { call, follow } from "../server/api.js";
 import { Code, hasCode } from "../server/request.js";
 import { fromText, keyLabel } from "../shared/bytes.js";
 import { notify } from "../shared/dialogs.js";
+import { sentence } from "../shared/labels.js";
 
 const ALREADY_SAME = "The key already has this value.";
 

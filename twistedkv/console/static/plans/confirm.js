@@ -1,13 +1,15 @@
 // The dialog for every change of keys: it shows the server's plan, and applies exactly that plan.
+
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { follow } from "../server/api.js";
 import { messageOf } from "../server/request.js";
 import { keyLabel } from "../shared/bytes.js";
 import { MessageField, notify, showDialog } from "../shared/dialogs.js";
 import { fieldsOf, focusOn, html } from "../shared/html.js";
+import { sentence } from "../shared/labels.js";
 import { apply, dismiss, jobLabel, show, stop, useJobs } from "./jobs.js";
 import { Changes, Counts, LeftOut, Warning, Warnings } from "./preview.js";
-import { actionLabel, changesOf, lossesOf, mayHaveChanged, progressLabel, readingLabel, sentence } from "./words.js";
+import { actionLabel, changesOf, lossesOf, mayHaveChanged, progressLabel, readingLabel } from "./words.js";
 
 const SETTLE_MS = 250; // without typing, before the server is asked; an import sends the whole file each time
 const CAREFUL = 100; // to delete more keys than this, the user has to type a confirmation

@@ -6,6 +6,7 @@ import { useAnswer } from "../shared/answers.js";
 import { notify, showDialog } from "../shared/dialogs.js";
 import { html } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
+import { sentence } from "../shared/labels.js";
 import { useShortcut } from "../shared/shortcuts.js";
 import { loadStyles } from "../shared/styles.js";
 import { askAbout, confirmationOf, JobProgress, StopButton } from "./confirm.js";
@@ -20,7 +21,6 @@ import {
   omittedLabel,
   readingLabel,
   reversalOf,
-  sentence,
 } from "./words.js";
 
 loadStyles("plans/style.css");

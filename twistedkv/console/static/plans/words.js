@@ -93,9 +93,6 @@ export const omittedLabel = ({ count, reason }) => `${countLabel(count, "key")} 
 /** The server measures the age, so the browser's clock does not matter. @param {server.Made} made */
 export const ageLabel = ({ ageS }) => `${durationLabel(Math.max(1, Math.round(ageS)))} ago`;
 
-/** A message of the server as a sentence. @param {string} text */
-export const sentence = (text) => text.replace(/^[a-z]+ /, (word) => word[0].toUpperCase() + word.slice(1));
-
 /** @param {server.Progress} progress `of` is 0 if it is not known */
 export const readingLabel = ({ done, of }) =>
   `Read ${of ? `${numberLabel(done)} of ${countLabel(of, "key")}` : countLabel(done, "key")}…`;

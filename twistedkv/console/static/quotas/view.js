@@ -1,6 +1,5 @@
 // What prefixes and users use, against their limits.
 import { useRef, useState } from "preact/hooks";
-import { sentence } from "../plans/words.js";
 import { ask } from "../server/api.js";
 import { Code, hasCode, messageOf } from "../server/request.js";
 import { session } from "../server/session.js";
@@ -8,7 +7,7 @@ import { useAnswer } from "../shared/answers.js";
 import { addressOf } from "../shared/bytes.js";
 import { html, withValue } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
-import { countLabel, numberLabel } from "../shared/labels.js";
+import { countLabel, numberLabel, sentence } from "../shared/labels.js";
 import { usePages } from "../shared/pages.js";
 import { usePolling } from "../shared/polling.js";
 import { useShortcut } from "../shared/shortcuts.js";
@@ -23,13 +22,12 @@ const ROWS_SHOWN = 20;
 const LOOKS = ["", "warning", "danger", "danger"]; // by urgency
 const STATES = ["", "near the limit", "at the limit", "over the limit"];
 
-const UNSUPPORTED = html`<p>This cluster has no quotas for prefixes and users, because its members run etcd.
+const UNSUPPORTED = html`<p>This cluster has no quotas for prefixes and users, because its members run etcd.${" "}
   <a href="#/cluster">Cluster</a> shows the quota of the whole database.</p>`;
-const NO_PREFIXES = html`<p class="empty">No prefix has a quota. This command sets one; with <code>--warn</code>, it
-    only counts what exceeds the limit:</p>
+const NO_PREFIXES = html`<p class="empty">No prefix has a quota. To set one, click New quota, or run:</p>
   <pre class="value settings" tabindex="0">tkv quota set tenants/a/ --bytes 100MB --keys 10000</pre>`;
 const NO_OWN_PREFIXES = html`<p class="empty">None of the prefixes you can read has a quota.</p>`;
-const NO_USER_LIMITS = html`<p class="empty">No user has limits. To set limits, run:</p>
+const NO_USER_LIMITS = html`<p class="empty">No user has limits. To set them, click New quota, or run:</p>
   <pre class="value settings" tabindex="0">tkv quota set --user shop --writes 500 --watches 1000</pre>`;
 const NO_OWN_LIMITS = html`<p class="empty">Your user has no limits.</p>`;
 const ONLY_WARNS = html`<span class="badge" title="Violations are counted and logged">warn only</span>`;

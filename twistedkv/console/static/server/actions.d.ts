@@ -105,7 +105,7 @@ declare namespace server {
   type Origin = { time: number; author: string; message: string };
   type Revision = Preview & Origin & { change: string };
   type Change = Preview & { name: string; isDeleted: boolean; isNew: boolean; lease: string };
-  type Batch = { revision: string; changes: Change[]; skipped: number; skippedLeases?: string[] };
+  type Batch = { revision: string; changes: Change[]; skipped: number; skippedLeases?: string[]; ranges?: string };
   type Position = { revision: string; name: string };
   type HistoryPart = Position & { after: string };
   type PastChanges = { changes: (Change & { time: number })[]; rest: Position | null; isCompacted: boolean };

@@ -3,6 +3,10 @@ import { render } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { messageOf } from "../server/request.js";
 import { fieldsOf, focusOn, html } from "./html.js";
+import { sentence } from "./labels.js";
+
+const OVERDUE_MS = 15_000; // longer than the server waits for the cluster
+const OVERDUE = "The server has not responded yet. If you close this dialog, the change may still be made.";
 
 /**
  * Show a dialog until it is closed, and then give the focus back to the element that had it.
@@ -51,22 +55,27 @@ function Dialog({ title, content, action, dangerous = false, isStoppable = false
   const [error, setError] = useState("");
   const [progress, setProgress] = useState("");
   const [busy, setBusy] = useState(false);
+  const [isOverdue, setOverdue] = useState(false);
   useEffect(() => dialog.current?.showModal(), []);
   /** @param {EventAt<HTMLFormElement>} event */
   const submit = async (event) => {
     event.preventDefault();
     setBusy(true);
     setError("");
+    const waiting = setTimeout(() => setOverdue(!isStoppable), OVERDUE_MS);
     try {
       await act(fieldsOf(event.currentTarget), setProgress, running.current.signal);
       done.current = true;
       dialog.current?.close();
     } catch (failure) {
-      setError(messageOf(failure));
+      setError(sentence(messageOf(failure)));
+      setProgress("");
       setBusy(false);
+      setOverdue(false);
     }
+    clearTimeout(waiting);
   };
-  const mustWait = busy && !isStoppable;
+  const mustWait = busy && !isStoppable && !isOverdue;
   const end = () => {
     if (mustWait && !done.current) return dialog.current?.showModal(); // Escape cannot always be prevented
     running.current.abort();
@@ -77,10 +86,11 @@ function Dialog({ title, content, action, dangerous = false, isStoppable = false
       <h2 id="dialog-title">${title}</h2>
       ${content}
       ${progress && html`<p role="status">${progress}</p>`}
-      ${error && html`<p class="error" role="alert">${error}</p>`}
+      ${(error || isOverdue) && html`<p class="error" role="alert">${error || OVERDUE}</p>`}
       <div class="actions">
         ${busy && !progress && html`<progress aria-label="Waiting for the cluster"></progress>`}
-        <button type="button" disabled=${mustWait} onClick=${() => dialog.current?.close()}>Cancel</button>
+        <button type="button" disabled=${mustWait} onClick=${() => dialog.current?.close()}>
+          ${isOverdue ? "Close" : "Cancel"}</button>
         <button class=${dangerous ? "danger" : "primary"} disabled=${busy}>${action}</button>
       </div>
     </form>

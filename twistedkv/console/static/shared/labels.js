@@ -58,3 +58,6 @@ export function timeLabel(seconds) {
   const clock = clockLabel(seconds);
   return clock.includes(" ") ? clock : `today at ${clock}`;
 }
+
+/** A message of the server as a sentence. @param {string} text */
+export const sentence = (text) => text.replace(/^[a-z]+ /, (word) => word[0].toUpperCase() + word.slice(1));
