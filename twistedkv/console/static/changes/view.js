@@ -52,7 +52,7 @@ export function View({ path }) {
   const isEmpty = log.sections.every(({ lines, gap }) => !lines.length && !gap?.isLoading);
   /** @param {Section} section */
   const show = (section) => html`<ol class="log">${section.lines.map(lineOf)}</ol>
-    ${section.gap && gapOf(section.gap, () => log.loadMore(section))}`;
+    ${section.gap && gapOf(section.gap, section === log.sections.at(-1), () => log.loadMore(section))}`;
   return html`<div class="changes">
     <div class="toolbar">
       <input type="search" placeholder="Key prefix" aria-label="Filter changes by key prefix"
@@ -66,9 +66,9 @@ export function View({ path }) {
   </div>`;
 }
 
-/** @param {Gap} gap @param {() => void} load */
-function gapOf({ after, count, isCompacted, isLoading, error }, load) {
-  const which = after === "0" ? "Earlier changes" : "Changes in between";
+/** @param {Gap} gap @param {boolean} isLast @param {() => void} load */
+function gapOf({ count, isCompacted, isLoading, error }, isLast, load) {
+  const which = isLast ? "Earlier changes" : "Changes in between";
   if (isCompacted) return html`<p class="gap">${which} are unknown, because the history was compacted.</p>`;
   if (isLoading) return html`<p class="gap" role="status">Loading…</p>`;
   return html`<p class="gap">
