@@ -82,7 +82,7 @@ class V2Tests(V2Scenarios, CommandCase):
         for value in ("created", "changed"):
             self.assertIn("somebody else", self.answer_after(partial(self.set, "/a/key", f"value={value}"), "import"))
             self.assertEqual(self.node("/a/key")["value"], value)
-        self.assertIn("somebody else", self.answer_after(partial(self.put_all, {"/a/key": "theirs"}), "export"))
+        self.assertIn("/a/key has changed", self.answer_after(partial(self.put_all, {"/a/key": "theirs"}), "export"))
         self.assertEqual(self.v3_keys(), {"/a/key": "theirs"})
         self.assertIn("somebody else", self.answer_after(partial(self.set, "/a/new"), "delete", "/a"))
         self.assertIsNotNone(self.node("/a/new"))
