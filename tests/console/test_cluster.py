@@ -102,7 +102,7 @@ class ClusterTests(BrowserCase):
             (f" {self.server.name} ", free, self.server.name),
             ("a=b", free, "="),
             ("new", "127.0.0.1:1", "127.0.0.1:1"),
-            ("new", self.server.peer_url, "another member"),
+            ("new", self.server.peer_url, "already has this peer URL"),
         ):
             self.confirm("Add", name=name, url=url)
             expect(self.dialog().get_by_role("alert")).to_contain_text(shown)

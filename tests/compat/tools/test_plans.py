@@ -80,7 +80,7 @@ class Etcd35Tests(ServerCase, TestCase):
         async with client_of(self.server(["--quota-backend-bytes", "700000"])) as kv:
             await put_leased(kv, b"a/1")
             plan = await kinds.plan_copy(planner(kv), b"a/", b"b" * 700_000, EVERYTHING, moves=True)
-            self.assertEqual(plan.count, 2)
+            self.assertEqual(plan.count, 1)
             self.assertEqual(list((await kv.call(methods.ALARM, pb.AlarmRequest())).alarms), [])
             with self.assertRaises(NoSpaceError):
                 await apply_all(PlanExecutor(kv.channel, plan))
