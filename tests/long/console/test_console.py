@@ -59,9 +59,9 @@ class ClusterTests(BrowserCase):
         assert cluster.tls is not None
         authority = ensure_certificates(cluster.tls.ca.parent).ca
         pair = signed_pair(authority, self.directory / "expiring", "127.0.0.1", lifetime=timedelta(days=9.5))
+        cluster.start()  # Its check for readiness refuses a certificate without an authority key identifier.
         pair.key.replace(cluster.tls.server_key)
         pair.certificate.replace(cluster.tls.server_cert)
-        cluster.start()
         self.server = cluster.members[0]
         self.open_console(view="cluster")
         expect(self.card("m1").get_by_text("expires on")).to_be_visible()
