@@ -25,6 +25,7 @@ from twistedkv.console.monitor import (
     MemberSample,
     downsample,
 )
+from twistedkv.console.outages import describe_text
 from twistedkv.console.overview import number_members
 from twistedkv.errors import AuthFailedError, NoLeaderError, NotServingError, UserEmptyError
 from twistedkv.pb import rpc_pb2 as pb
@@ -177,7 +178,7 @@ class MonitorTests(SynchronousTestCase):
         first, second = monitor.follow(), monitor.follow()
         for each in (first, second):
             state = cast(Any, self.successResultOf(Deferred.fromCoroutine(anext(each))))
-            self.assertEqual((state["health"]["text"], len(state["samples"])), (NoLeaderError.text, 1))
+            self.assertEqual((state["health"]["text"], len(state["samples"])), (describe_text(NoLeaderError.text), 1))
         waiting = [Deferred.fromCoroutine(anext(each)) for each in (first, second)]
         channel.reactor.advance(INTERVAL_S)
         for each in waiting:
