@@ -232,8 +232,14 @@ class ComparisonTests(ServeCase):
         self.history: list[str] = []
         self.before: dict[str, object] = {}  # what the agent has answered before the last request
         self.their_lists: dict[str, object] = {}
+        # Consul's agents add their addresses in the background, which would count as an effect of the first request.
+        until("Consul's nodes are complete", self.are_nodes_complete)
         self.their_indexes = indexes(self.theirs["n1"])
         self.pool = self.enterContext(ThreadPoolExecutor(len(_LISTS)))
+
+    def are_nodes_complete(self) -> bool:
+        nodes = request(self.theirs["n1"], "/v1/catalog/nodes").json
+        return {node["Node"] for node in nodes if node["TaggedAddresses"]} == set(_NODES)
 
     def differences(self, theirs: dict[str, object], ours: dict[str, object]) -> Iterator[str]:
         for path in sorted(theirs.keys() | ours.keys()):
