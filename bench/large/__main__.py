@@ -21,7 +21,7 @@ from bench.large import report
 from bench.large.dataset import DataSet, Row
 from bench.large.deployment import SERVERS, Deployment, Environment, Figures
 from bench.large.directories import Flat, Folders, SmallFlat, SmallFolders
-from bench.large.history import History
+from bench.large.history import History, Rewrites
 from bench.large.keys import Cluster, Keys
 from bench.large.objects import Objects, Values
 from bench.large.probe import Probe
@@ -31,7 +31,7 @@ from tests import ROOT
 from tests.support.servers.launchers.processes import TLSFiles
 
 _TABLES = (
-    ("one member", (Keys, Objects, Values, History, Tree), report.ONE_MEMBER),
+    ("one member", (Keys, Objects, Values, History, Rewrites, Tree), report.ONE_MEMBER),
     ("a directory of the HTTP API", (SmallFlat, Flat, SmallFolders, Folders), report.WITHOUT_ETCD),
     ("three members", (Cluster,), report.THREE_MEMBERS),
     ("many keys", (Million, TenMillion), report.STARTS),

@@ -17,6 +17,7 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_end
 
 MAX_VALUE_BYTES = 8_000_000
+SMALL_VALUE_BYTES = 256  # on average
 _OFFSETS = 1_000_003
 
 
@@ -77,6 +78,17 @@ class DataSet:
             answer = self.deployment.client(self.leader).begin(range_of(prefix, **fields)).result()
         return pb.RangeResponse.FromString(answer)
 
+    def measure_writes(self, requests: Iterable[Message], in_flight: int = 4) -> list[int]:
+        """Like :meth:`load`, but measured."""
+        with self.connections() as connections, self.measuring(writes=True):
+            return connections.write(requests, in_flight)
+
+    def restart(self) -> None:
+        """Restart the only member, which then has nothing in memory that it does not load at its start."""
+        self.deployment.stop(self.leader)
+        self.leader.spawn()
+        self.leader.wait_until_ready()
+
     def measure_compaction(self, key: bytes) -> None:
         """Measure a compaction of all history until its rows are deleted, and check that ``key`` is unchanged."""
         before = self.call(pb.RangeRequest(key=key))
@@ -113,6 +125,11 @@ def in_transactions(puts: Iterable[tuple[bytes, bytes, int]], size: int) -> Iter
             put = add().request_put
             put.key, put.value, put.lease = key, value, lease
         yield request
+
+
+def small_value_of(number: int) -> bytes:
+    """Like :func:`value_of`, with a size from 32 to 480 bytes."""
+    return value_of(number, SMALL_VALUE_BYTES + number * 7919 % 449 - 224)
 
 
 def value_of(number: int, size_bytes: int) -> bytes:

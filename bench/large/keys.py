@@ -1,7 +1,7 @@
 """Many small keys, on one member and on three."""
 
 from base64 import b64decode
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
 from random import Random
@@ -10,7 +10,7 @@ import orjson
 
 from bench.large.catchup import leave_behind, measure_catch_up_under_writes
 from bench.large.client import expect
-from bench.large.dataset import DataSet, Row, in_transactions, range_of, value_of
+from bench.large.dataset import SMALL_VALUE_BYTES, DataSet, Row, in_transactions, range_of, small_value_of, value_of
 from bench.large.deployment import SQLITE
 from bench.large.history import measure_snapshot
 from tests.support.clients.v3 import to_json
@@ -19,7 +19,6 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 
 PREFIX = b"/registry/pods/"
-VALUE_BYTES = 256
 _PUTS_PER_TXN = 500
 _PAGE = 500  # Kubernetes lists with this page size.
 _NEWEST = {"limit": 10, "sort_target": pb.RangeRequest.MOD, "sort_order": pb.RangeRequest.DESCEND}
@@ -32,7 +31,7 @@ def key_of(number: int) -> bytes:
 
 
 class Keys(DataSet):
-    """Keys with values of 256 bytes. The first 300,000 get deleted, and the last 100,000 have a lease."""
+    """Small values, written in random order. The first 300,000 keys get deleted, and the last 100,000 have a lease."""
 
     name = "keys"
     keys = 500_000
@@ -40,14 +39,21 @@ class Keys(DataSet):
     @cached_property
     def live(self) -> range:
         """The numbers of the keys that exist. The first use writes them."""
+        return self._write(self.load)
+
+    def load_keys(self) -> None:
+        self.live = self._write(self.measure_writes)
+        self._check_count()
+
+    def _write(self, write: Callable[[Iterable[pb.TxnRequest]], object]) -> range:
         numbers = range(self.scaled(self.keys))
         self.call(pb.LeaseGrantRequest(ID=_LEASE, TTL=86_400))
         self.modified = Random(0).sample(numbers[: -self.scaled(100_000)], _NEWEST["limit"])  # oldest first
         first_leased = len(numbers) - self.scaled(100_000)
-        puts = ((key_of(each), value_of(each, VALUE_BYTES), _LEASE * (each >= first_leased)) for each in numbers)
-        with self.connections() as connections:
-            connections.write(in_transactions(puts, _PUTS_PER_TXN), 4)
-        self.load((pb.PutRequest(key=key_of(each), value=value_of(each, VALUE_BYTES)) for each in self.modified), 1)
+        shuffled = Random(0).sample(numbers, len(numbers))
+        puts = ((key_of(each), small_value_of(each), _LEASE * (each >= first_leased)) for each in shuffled)
+        write(in_transactions(puts, _PUTS_PER_TXN))
+        self.load((pb.PutRequest(key=key_of(each), value=small_value_of(each)) for each in self.modified), 1)
         return numbers
 
     def newest(self) -> None:
@@ -58,7 +64,7 @@ class Keys(DataSet):
 
     def keys_only(self) -> None:
         numbers = self.live
-        self.check(self.measure_range(PREFIX, keys_only=True).kvs, numbers, value_bytes=0)
+        self.check(self.measure_range(PREFIX, keys_only=True).kvs, numbers, keys_only=True)
 
     def gateway(self) -> None:
         numbers = self.live[: self.scaled(100_000)]
@@ -90,7 +96,7 @@ class Keys(DataSet):
                 connections.run_until(lambda: sum(map(len, responses)) >= len(numbers))
         events = [each for response in responses for each in response]
         expect("kinds of events", {each.type for each in events}, {Event.DELETE})
-        self.check([each.kv for each in events], numbers, value_bytes=0)
+        self.check([each.kv for each in events], numbers, keys_only=True)
         self._check_count()
 
     def page_before(self) -> None:
@@ -98,6 +104,11 @@ class Keys(DataSet):
 
     def page_after(self) -> None:
         self._measure_page(self._deleted_at, self.live)
+
+    def compaction_after_delete(self) -> None:
+        assert self._deleted_at
+        self.measure_compaction(key_of(self.live[0]))
+        self._check_count()
 
     def revoke(self) -> None:
         self.live = self.live[: -self.scaled(100_000)]
@@ -113,11 +124,12 @@ class Keys(DataSet):
             connections.write(in_transactions(puts, _PUTS_PER_TXN), 2)
         expect("count", self.call(range_of(b"/small/", count_only=True)).count, len(numbers))
 
-    def check(self, pairs: Sequence[KeyValue], numbers: Sequence[int], value_bytes: int = VALUE_BYTES) -> None:
+    def check(self, pairs: Sequence[KeyValue], numbers: Sequence[int], *, keys_only: bool = False) -> None:
         """Check the number of pairs, and about a thousand of them."""
         expect("number of keys", len(pairs), len(numbers))
         for at in (*range(0, len(numbers), len(numbers) // 1000 + 1), -1):
-            expect("pair", (pairs[at].key, pairs[at].value), (key_of(numbers[at]), value_of(numbers[at], value_bytes)))
+            value = b"" if keys_only else small_value_of(numbers[at])
+            expect("pair", (pairs[at].key, pairs[at].value), (key_of(numbers[at]), value))
 
     def _deletion(self) -> pb.DeleteRangeRequest:
         """The request that deletes the first keys, which count as deleted from now on."""
@@ -143,6 +155,7 @@ class Keys(DataSet):
             )
 
     rows = (
+        Row("load", "load 500,000 keys, 500 in a transaction", load_keys),
         Row("newest", "the 10 last modified of 500,000 keys", newest),
         Row("keys-only", "keys only, of 500,000", keys_only),
         Row("gateway", "100,000 keys as JSON", gateway),
@@ -150,6 +163,7 @@ class Keys(DataSet):
         Row("delete", "delete 300,000 watched keys", delete),
         Row("page-before", "a page at a revision before that", page_before),
         Row("page-after", "a page at an old revision after that", page_after),
+        Row("compaction-deleted", "compaction after that", compaction_after_delete),
         Row("revoke", "revoke a lease of 100,000 keys", revoke),
         Row("grow", "write 3,000,000 keys", grow),
     )
@@ -188,7 +202,7 @@ class Cluster(Keys):
             answers = [each.result() for each in calls]
         newest, keys, everything = map(pb.RangeResponse.FromString, answers)
         self.check(newest.kvs, self.modified[::-1])
-        self.check(keys.kvs, numbers, value_bytes=0)
+        self.check(keys.kvs, numbers, keys_only=True)
         self.check(everything.kvs, numbers)
 
     def hash_kv(self) -> None:
@@ -199,7 +213,7 @@ class Cluster(Keys):
         expect("different hashes", len(hashes), 1)
 
     def snapshot(self) -> None:
-        measure_snapshot(self, len(self.live) * VALUE_BYTES)
+        measure_snapshot(self, len(self.live) * SMALL_VALUE_BYTES)
 
     def compaction(self) -> None:
         self.measure_compaction(key_of(self.live[0]))
@@ -209,7 +223,11 @@ class Cluster(Keys):
         Row("three", "three lists at once", three_at_once),
         Row("hash", "HashKV on each member", hash_kv, cpu_factor=10),
         Row("snapshot", "snapshot", snapshot, cpu_factor=2),
-        *(replace(row, title=row.title.replace("500,000", "1,000,000")) for row in Keys.rows if row.name != "grow"),
+        *(
+            replace(row, title=row.title.replace("500,000", "1,000,000"))
+            for row in Keys.rows
+            if row.name not in {"load", "compaction-deleted", "grow"}
+        ),
         Row("compaction", "compaction", compaction),
     )
     rows = (

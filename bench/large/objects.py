@@ -16,7 +16,7 @@ _PREFIX = b"/registry/objects/"
 _HALF = _PREFIX + b"0/"
 _OBJECTS = 84_000
 _PUTS_PER_TXN = 50
-_WRITERS = 16
+_WRITERS = 32
 _PAGE = 500  # Kubernetes lists with this page size.
 
 
@@ -56,6 +56,16 @@ class Objects(DataSet):
     def update_cached(self) -> None:
         self._fill(_OBJECTS // 4)
         self._measure_updates()
+
+    def create(self) -> None:
+        """Create the missing objects in random order, each with the transaction of Kubernetes."""
+        numbers = range(len(self._versions), self.scaled(_OBJECTS))
+        shuffled = self._dice.sample(numbers, len(numbers))
+        requests = (write_if_unchanged(_key_of(each), 0, _value_of(each, 1)) for each in shuffled)
+        revisions = dict(zip(shuffled, self.measure_writes(requests, _WRITERS), strict=True))
+        self._revisions += map(revisions.__getitem__, numbers)
+        self._versions += [1] * len(numbers)
+        self._updates = []
 
     def keys_only(self) -> None:
         self._fill(_OBJECTS)
@@ -145,6 +155,7 @@ class Objects(DataSet):
 
     rows = (
         Row("update-cached", "250 MB: 5,000 updates", update_cached),
+        Row("create", "create objects up to 1 GB", create),
         Row("objects-keys-only", "1 GB: keys only", keys_only),
         Row("list", "1 GB: list 500 MB", list_half),
         Row("update", "1 GB: 5,000 updates", update),
