@@ -23,16 +23,9 @@ def varint(number: int) -> bytes:
         return _SHORT[number]
     if 0 < number < _SHORT_BYTES << 7:  # This covers the lengths of most other values.
         return _LOW[number & 0x7F] + _SHORT[number >> 7]
-    return _encode(number & _U64)
-
-
-def _encode(number: int) -> bytes:
-    encoded = bytearray()
-    while number > 0x7F:
-        encoded.append(number & 0x7F | 0x80)
-        number >>= 7
-    encoded.append(number)
-    return bytes(encoded)
+    if number < 0:
+        number &= _U64
+    return _LOW[number & 0x7F] + _LOW[number >> 7 & 0x7F] + varint(number >> 14)
 
 
 def varint_of_id(number: int) -> bytes:
@@ -40,9 +33,9 @@ def varint_of_id(number: int) -> bytes:
     return _LOW[number & 0x7F] + _high(number >> 7) if number > 0x7F else varint(number)
 
 
-_high = lru_cache(maxsize=64)(_encode)
+_high = lru_cache(maxsize=64)(varint)
 _LOW = tuple(bytes((number | 0x80,)) for number in range(0x80))
-_SHORT = tuple(map(_encode, range(_SHORT_BYTES)))
+_SHORT = tuple(bytes((n & 0x7F | 0x80, n >> 7) if n > 0x7F else (n,)) for n in range(_SHORT_BYTES))
 # Both tables are indexed by the length of the encoded revision.
 _REVISION_STARTS = tuple(bytes((0x0A, size + 1, 0x18)) for size in range(11))
 _PUT_STARTS = tuple(bytes((0x1A, size + 5, 0x12, size + 3, 0x0A, size + 1, 0x18)) for size in range(11))
@@ -52,6 +45,18 @@ _PAIR_HEADS = {field: tuple(field + length for length in _SHORT) for field in (R
 def prefixed(tag: bytes, body: bytes) -> bytes:
     """Encode a length-delimited field: ``tag``, the length of ``body``, ``body``."""
     return tag + varint(len(body)) + body
+
+
+def key_value(key: bytes, create_revision: int, mod_revision: int, version: int, value: bytes, lease: int) -> bytes:
+    """Encode ``mvccpb.KeyValue`` for a live key. This copies the value once, and protobuf three times."""
+    modified = varint_of_id(mod_revision)
+    created = modified if create_revision == mod_revision else varint(create_revision)
+    parts = [b"\n", varint(len(key)), key, b"\x10", created, b"\x18", modified, b"\x20", varint(version)]
+    if value:
+        parts += (b"\x2a", varint(len(value)), value)
+    if lease:
+        parts += (b"\x30", varint(lease))
+    return b"".join(parts)
 
 
 class HeaderEncoder:

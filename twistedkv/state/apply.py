@@ -279,6 +279,8 @@ class Applier:
             elif put.message:
                 self._set_origin("", put.message)
             return executor.put(put)
+        if request.HasField("txn"):
+            return self._apply_txn(request)
         if self.auth.enabled:
             self.checks.entry(request)
         for field, apply in self._METHOD_OF_FIELD.items():
@@ -399,9 +401,12 @@ class Applier:
     # --- the kinds of entries ----------------------------------------------------------------------
 
     def _apply_txn(self, entry: InternalRaftRequest) -> Steps[ApplyResult]:
-        txn = entry.txn
-        self._set_origin(entry.header.username, txn.message, txn.continues)
-        return self._txn(Transaction.of(txn))
+        request, header = entry.txn, entry.header
+        txn, user = Transaction.of(request), header.username
+        if self.auth.enabled:
+            self.checks.txn(identified(user, header.auth_revision), txn)
+        self._set_origin(user, request.message, request.continues)
+        return self._txn(txn)
 
     def _delete(self, entry: InternalRaftRequest) -> _Applied:
         self._set_origin(entry.header.username, entry.delete_range.message)
@@ -510,9 +515,8 @@ class Applier:
         self.store.record(Bucket.ALARMS, alarm.SerializeToString(deterministic=True), value)
         return pb.AlarmResponse(alarms=[alarm])
 
-    # The method for each field of an entry other than "put". The fields are tried in this order, frequent ones first.
+    # The method for each field of an entry other than "put" and "txn". They are tried in this order.
     _METHOD_OF_FIELD: ClassVar[Mapping[str, Callable[[Applier, InternalRaftRequest], _Applied]]] = {
-        "txn": _apply_txn,
         "delete_range": _delete,
         "lease_revoke": _revoke,
         "lease_grant": _grant,

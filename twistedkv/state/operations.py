@@ -32,6 +32,9 @@ class Transaction(NamedTuple):
     success: Sequence[Operation]
     failure: Sequence[Operation]
     has_revision: bool  # Whether any range, at any depth, reads at a given revision.
+    # The keys of ``success`` if it consists of valid puts of different keys, without ``prev_kv`` and ``ignore_*``;
+    # otherwise empty. Most transactions that write are of this kind, and their puts need no further checks.
+    plain_keys: list[bytes]
 
     @classmethod
     def of(cls, request: TxnRequest) -> Transaction:
@@ -55,11 +58,20 @@ class Transaction(NamedTuple):
                     has_revision = has_revision or inner.has_revision
                 else:
                     operations.append(None)
-        return cls(request.compare[:], success, failure, has_revision)
+        return cls(request.compare[:], success, failure, has_revision, _plain_keys(success))
 
 
 type Operation = PutRequest | RangeRequest | DeleteRangeRequest | Transaction | None
 """An operation of a transaction; None if the request does not say which one."""
+
+
+def _plain_keys(operations: Sequence[Operation]) -> list[bytes]:
+    keys: list[bytes] = []
+    for operation in operations:
+        if type(operation) is not PutRequest or operation.prev_kv or operation.ignore_value or operation.ignore_lease:
+            return []
+        keys.append(operation.key)
+    return keys if all(keys) and len(set(keys)) == len(keys) else []
 
 
 def check_range(request: RangeRequest) -> None:
@@ -111,6 +123,7 @@ def check_lengths(request: TxnRequest, max_ops: int) -> int:
             if op.HasField("request_txn")
             else bool(op.request_range.range_end or op.request_delete_range.range_end)
             for op in branch
+            if not op.HasField("request_put")
         )
         for branch in (request.success, request.failure)
     )
@@ -126,20 +139,20 @@ def check_txn(txn: Transaction, max_ops: int) -> None:
         KVError: the same errors as etcd's ``checkTxnRequest`` and ``checkIntervals``.
     """
     _check_operations(txn, max_ops)
-    for operations in (txn.success, txn.failure):
+    for operations in (txn.failure,) if txn.plain_keys else (txn.success, txn.failure):
         if len(operations) > 1 or (operations and type(operations[0]) is Transaction):
             _puts_and_deletes(operations)
 
 
 def _check_operations(txn: Transaction, max_ops: int) -> None:
-    compares, success, failure, _ = txn
+    compares, success, failure, _, plain_keys = txn
     longest = max(len(compares), len(success), len(failure))
     if longest > max_ops:
         raise errors.TooManyOpsError
     for compare in compares:
         if not compare.key:
             raise errors.EmptyKeyError
-    for operation in chain(success, failure):
+    for operation in failure if plain_keys else chain(success, failure):
         if type(operation) is PutRequest:
             check_put(operation)
         elif type(operation) is RangeRequest:

@@ -12,7 +12,7 @@ from itertools import chain, compress, repeat
 from typing import Any, Final
 
 from twistedkv.errors import CompactedError, FutureRevisionError, KeyNotFoundError, TooManyOpsError
-from twistedkv.pb.encode import one_pair_body, revision_header, txn_put
+from twistedkv.pb.encode import SUCCEEDED, one_pair_body, revision_header, txn_put
 from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest
 from twistedkv.scheduling.slices import Steps
 from twistedkv.state.keyset import KeySet
@@ -153,6 +153,8 @@ class RequestExecutor:
         path: list[bool] = []
         operations: list[Operation] = []
         yield from self._choose(txn, path, operations)
+        if txn.plain_keys and path[0]:
+            return self._plain_txn(txn.plain_keys, operations)  # type: ignore[arg-type]
         deletes, keeping = self._check(operations, txn.has_revision)
         completed = {}
         for put in keeping:
@@ -313,11 +315,25 @@ class RequestExecutor:
         body = self._put(request)
         return ApplyResult(self.store.end(), body)
 
+    def _plain_txn(self, keys: list[bytes], puts: list[PutRequest]) -> ApplyResult:
+        """Execute the puts of :attr:`Transaction.plain_keys`, which all have the same response."""
+        leases = [put.lease for put in puts]
+        for lease in filter(None, leases):
+            self.lessor.check(lease)
+        response = txn_put(self.store.begin())
+        for at, put in enumerate(puts):
+            self._set(keys[at], put.value, leases[at])
+        self.counts.txns += 1
+        return ApplyResult(self.store.end(), SUCCEEDED + response * len(puts))
+
     def _put(self, request: PutRequest) -> Body:
-        store = self.store
-        key, value, lease = request.key, request.value, request.lease
-        body = put_body(store.index.span(key, b""), store.slice) if request.prev_kv else b""
-        old_lease = store.put(key, value, lease)
+        key = request.key
+        body = put_body(self.store.index.span(key, b""), self.store.slice) if request.prev_kv else b""
+        self._set(key, request.value, request.lease)
+        return body
+
+    def _set(self, key: bytes, value: bytes, lease: int) -> None:
+        old_lease = self.store.put(key, value, lease)
         self.counts.puts += 1
         self.counts.put_bytes += len(key) + len(value)
         if old_lease != lease:
@@ -325,7 +341,6 @@ class RequestExecutor:
                 self.lessor.detach(old_lease, key)
             if lease:
                 self.lessor.attach(lease, key)
-        return body
 
     def _delete(self, request: DeleteRangeRequest) -> Body:
         self.counts.deletes += 1

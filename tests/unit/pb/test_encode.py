@@ -9,6 +9,7 @@ from twistedkv.pb.encode import (
     RANGE_PAIRS,
     HeaderEncoder,
     deleted_count,
+    key_value,
     one_pair_body,
     prefixed,
     range_end,
@@ -52,6 +53,21 @@ class VarintTests(SynchronousTestCase):
         self.assertEqual(b"\x18" + varint(number), ResponseHeader(revision=number).SerializeToString())
         unsigned = number % (1 << 64)
         self.assertEqual(varint_of_id(unsigned), varint(unsigned))
+
+    def test_limits_of_each_length(self) -> None:
+        """The highest number of each length and the lowest of the next are encoded like protobuf."""
+        for number in (edge for bits in range(1, 64) for edge in ((1 << bits) - 1, 1 << bits)):
+            self.assertEqual(b"\x08" + varint(number), ResponseHeader(cluster_id=number).SerializeToString())
+
+    @settings(max_examples=100)
+    @given(st.binary(min_size=1), st.lists(revision.filter(bool), min_size=2, max_size=3), st.binary(), i64)
+    def test_key_value(self, key: bytes, numbers: list[int], value: bytes, lease: int) -> None:
+        """A pair is encoded like protobuf, also if it was created by its last change."""
+        version, created, modified = numbers[0], numbers[1], numbers[-1]
+        pair = KeyValue(
+            key=key, create_revision=created, mod_revision=modified, version=version, value=value, lease=lease
+        )
+        self.assertEqual(key_value(key, created, modified, version, value, lease), pair.SerializeToString())
 
     @settings(max_examples=50)
     @given(st.binary(max_size=300))

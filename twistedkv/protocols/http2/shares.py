@@ -54,22 +54,24 @@ class Shares:
 
     def take(self, stream: HTTP2Stream, size_bytes: int) -> None:
         """Give a stream a share of this size, whatever the limit is."""
-        self._end_wait(stream)
+        if self.waiting:
+            self._end_wait(stream)
         self.used_bytes += size_bytes - self.sizes.get(stream, 0)
         self.sizes[stream] = size_bytes
 
     def release(self, stream: HTTP2Stream) -> None:
         """End the stream's share or its wait, if it has any."""
-        self._end_wait(stream)
+        if self.waiting:
+            self._end_wait(stream)
         self._released_bytes += self.sizes.pop(stream, 0)
 
     def admit(self) -> None:
         """Give what was released to the streams that wait."""
         self.used_bytes -= self._released_bytes
         self._released_bytes = 0
-        for _ in range(_ADMITTED_AT_ONCE):
-            if not self.waiting or self.used_bytes >= self.limit_bytes:
-                return
+        count = 0
+        while self.waiting and self.used_bytes < self.limit_bytes and count < _ADMITTED_AT_ONCE:
+            count += 1
             group = next(iter(self._groups))
             queue = self._groups[group] = self._groups.pop(group)
             stream, (size_bytes, admitted) = next(iter(queue.items()))

@@ -92,14 +92,12 @@ class PermissionChecker:
         return () if allowed.covers(lease.lowest, lease.highest + b"\0") else lease.keys
 
     def entry(self, request: InternalRaftRequest) -> None:
-        """Check any log entry but a put before it is applied. Its header says who has sent it."""
+        """Check any log entry but a put or a transaction before it is applied. Its header says who has sent it."""
         if not self.store.enabled:
             return
         header = request.header
         caller = identified(header.username, header.auth_revision)
-        if request.HasField("txn"):
-            self.txn(caller, Transaction.of(request.txn))
-        elif request.HasField("delete_range"):
+        if request.HasField("delete_range"):
             self.delete(caller, request.delete_range)
         elif request.HasField("range"):
             self.range(caller, request.range)

@@ -23,8 +23,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from twistedkv.errors import CompactedError, FutureRevisionError, InvariantError
-from twistedkv.pb.encode import prefixed, varint
-from twistedkv.pb.kv_pb2 import KeyValue
+from twistedkv.pb.encode import key_value, prefixed, varint
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.scheduling.slices import SLICE, Steps
 from twistedkv.storage.backend import MAX_MAIN, SUB_BITS, SUB_MASK, Batch, Bucket, RevisionRow, last_of
@@ -197,7 +196,6 @@ class Store:
             raise InvariantError(f"more than {SUB_MASK} changes in one transaction")
         index = self.index
         number, at, chunk = index.find(key)
-        pair = KeyValue()  # Setting the fields takes less time than passing them as arguments.
         if chunk is None:
             old, create_revision, version, old_lease = None, main, 0, 0
         else:
@@ -205,21 +203,15 @@ class Store:
             old = chunk.pairs[at] or chunk.entry(at)
             if self.replaced is not None:
                 self.replaced.add(chunk, at, main)
-        pair.key = key
-        pair.create_revision = create_revision
-        pair.mod_revision = main
-        pair.version = version = version + 1
-        pair.value = value
-        if lease:
-            pair.lease = lease
-        encoded = pair.SerializeToString()
+        version += 1
+        encoded = key_value(key, create_revision, main, version, value, lease)
         revision = main << SUB_BITS | sub
         index.put(number, at, None if old else key, encoded, (revision, create_revision, version, lease, len(value)))
         self.batch.rows.append(_new(RevisionRow, (revision, key, create_revision, version, lease, value, False)))
         self.batch_bytes += len(encoded) + _ROW_BYTES
         self._sub = sub + 1
         if self.subscriber is not None:
-            self._changes.append(KeyChange(key, encoded, old, False))
+            self._changes.append(_new(KeyChange, (key, encoded, old, False)))
         return old_lease
 
     def delete(self, key: bytes, range_end: bytes = b"") -> list[IndexChunk]:

@@ -52,6 +52,8 @@ class ChecksTests(SynchronousTestCase):
         try:
             if isinstance(put := body.get("put"), PutRequest):
                 self.checks.put(caller, put)
+            elif isinstance(txn := body.get("txn"), TxnRequest):
+                self.checks.txn(caller, Transaction.of(txn))
             else:
                 self.checks.entry(InternalRaftRequest(header=header, **body))  # type: ignore[arg-type]
         except PermissionDeniedError:
