@@ -10,7 +10,7 @@ from tests.support.examples import examples
 from tests.support.storage.hashes import hash_kv
 from tests.support.storage.requests import Requests
 from tests.support.storage.steps import answered
-from tests.unit.state.appliers import new_applier, random_entry
+from tests.unit.state.appliers import LEASES, new_applier, random_entry
 from twistedkv.errors import (
     Code,
     CompactedError,
@@ -182,13 +182,21 @@ class ApplyTests(SynchronousTestCase):
         self.apply(auth_enable=AuthEnableRequest())
         self.assertTrue(self.applier.is_restricted)
         root = RequestHeader(username="root", auth_revision=self.applier.auth.revision)
-        for revision, body in enumerate(({"put": {"key": b"a"}}, {"delete_range": {"key": b"a"}}), 2):
+        txn = {"success": [{"request_put": {"key": b"a"}}]}
+        for revision, body in enumerate(({"put": {"key": b"a"}}, {"delete_range": {"key": b"a"}}, {"txn": txn}), 2):
             self.assertRaises(UserEmptyError, self.apply, **body)
             self.assertEqual(self.apply(header=root, **body).revision, revision)
         self.applier.applied_index = 6
         self.applier.set_token_issuer(lambda user, token: f"{token} of {user}")
         login = self.apply(authenticate={"name": "root", "simple_token": "abc"})
         self.assertEqual(AuthenticateResponse.FromString(login.body).token, "abc.5 of root")
+
+    def test_origin_without_users(self) -> None:
+        """A put's message is its origin. The leader's revocation of an expired lease, as root, has none."""
+        self.apply(put=PutRequest(key=b"a", lease=LEASES[0], message=b"why"))
+        self.assertEqual(self.store.origin, ("", b"why", 0))
+        revoked = self.apply(header={"username": "root"}, lease_revoke={"ID": LEASES[0]})
+        self.assertEqual((revoked.revision, self.store.origin), (3, None))
 
     def test_v2_keys(self) -> None:
         """Requests of the v2 API change the tree."""
@@ -316,6 +324,13 @@ class LoadedTests(SynchronousTestCase):
         self.assertEqual(
             (applier.feature_level, applier.series, applier.store.batch.records), (2, self.SERIES, records)
         )
+
+    def test_cause_of_an_alarm_after_a_snapshot(self) -> None:
+        """etcd's snapshots do not say that an alarm is for memory, so the member keeps that."""
+        applier = new_applier()
+        applier.alarms.activate(10, NOSPACE, for_memory=True)
+        applier.restore(self.loaded({}))
+        self.assertEqual(applier.alarms.for_memory, {10})
 
     def test_quotas_after_a_snapshot(self) -> None:
         """Ours replaces the quotas. One of etcd has none or outdated ones, so the member keeps and records its own."""

@@ -21,6 +21,7 @@ from twistedkv.errors import (
     KVError,
     LeaseNotFoundError,
     LeaseProvidedError,
+    RPCError,
     TooManyOpsError,
     ValueProvidedError,
 )
@@ -42,6 +43,7 @@ from twistedkv.state.operations import (
     Transaction,
     check_delete,
     check_lengths,
+    check_message,
     check_put,
     check_range,
     check_txn,
@@ -55,6 +57,7 @@ from twistedkv.state.txn import RequestExecutor, ranges_read
 from twistedkv.storage.backend import pack
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.store import Store
+from twistedkv.storage.origins import MAX_MESSAGE_BYTES
 
 MAX_OPS = 128
 
@@ -111,6 +114,12 @@ class CheckTests(SynchronousTestCase):
         """The key is required."""
         check_delete(DeleteRangeRequest(key=b"a"))
         self.assertRaises(EmptyKeyError, check_delete, DeleteRangeRequest(range_end=b"a"))
+
+    def test_message(self) -> None:
+        """A message is UTF-8 text of a limited size."""
+        check_message(b"x" * MAX_MESSAGE_BYTES)
+        for message in (b"x" * (MAX_MESSAGE_BYTES + 1), b"\xff"):
+            self.assertRaises(RPCError, check_message, message)
 
     def test_number_of_operations(self) -> None:
         """Limits: the longest list counts; a nested transaction gets what its parent leaves."""

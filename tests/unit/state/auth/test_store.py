@@ -67,6 +67,13 @@ class AuthStoreTests(SynchronousTestCase):
             restored.apply(pb.AuthUserDeleteRequest(name=name))
         self.assertEqual(restored.memory_bytes, 0)
 
+    def test_users_with_the_same_roles_share_their_permissions(self):
+        self.with_users()
+        self.apply(pb.AuthUserAddRequest(name="bob"), pb.AuthUserGrantRoleRequest(user="bob", role="r"))
+        self.assertIs(self.store.permissions(self.caller("alice")), self.store.permissions(self.caller("bob")))
+        self.apply(pb.AuthUserDeleteRequest(name="alice"), pb.AuthRoleDeleteRequest(role="r"))
+        self.assertFalse(self.store.has_role("bob", "r"))
+
     def test_a_change_names_the_users_who_may_have_gained_or_lost_access(self):
         self.with_users()
         affected = []

@@ -71,6 +71,12 @@ class HistoryCase(SynchronousTestCase):
 
 
 class MemoryTests(HistoryCase):
+    def test_events_count_with_their_values(self) -> None:
+        history = self.store.hub.history
+        self.assertEqual(history.memory_bytes, 0)
+        self.store.set("/1/a", False, VALUE)
+        self.assertApproximates(history.memory_bytes, len(VALUE) + 1_000, 1_000)
+
     def test_dropped_events(self) -> None:
         """A watcher gets all events that fit the limit, and etcd's error with true indexes for an earlier one."""
         self.overwrite(50)

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from tests.support.v2.treecase import NOON_NS, SECOND_NS, DirectoryCase
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import PERMANENT, NodeView, V2Action, V2Event
-from twistedkv.state.v2.tree import CLUSTER, KEYS
+from twistedkv.state.v2.tree import CLUSTER, KEYS, MAX_DEPTH, MAX_PARENTS_BYTES
 
 
 class NewTreeTests(DirectoryCase):
@@ -25,6 +25,17 @@ class NewTreeTests(DirectoryCase):
         assert found is not None
         self.assertEqual((found.value, found.is_hidden), ("x", False))
         self.assertIsNone(self.tree.node("/1/b"))
+
+    def test_limits_of_a_new_key(self) -> None:
+        """A key that is too deep, or has too long parents, is refused unless it exists."""
+        deepest = KEYS + "/ab" * MAX_DEPTH
+        for path in ("/1/a", deepest, f"{KEYS}/{'a' * MAX_PARENTS_BYTES}"):
+            self.tree.check_new_key(path)
+        self.assertRaises(V2Error, self.tree.check_new_key, deepest, unique=True)
+        for path in (f"{deepest}/c", f"{KEYS}/{'a' * MAX_PARENTS_BYTES}/b"):
+            self.assertEqual(self.assertRaises(V2Error, self.tree.check_new_key, path).code, V2Code.INVALID_FIELD)
+            self.tree.set(path, False, "x")
+            self.tree.check_new_key(path)
 
 
 class SetTests(DirectoryCase):
