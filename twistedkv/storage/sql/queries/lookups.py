@@ -4,7 +4,19 @@ from collections.abc import Sequence
 from functools import cache
 from typing import Any
 
-from sqlalchemy import BigInteger, Connection, LargeBinary, bindparam, case, func, select, union_all
+from sqlalchemy import (
+    BigInteger,
+    ColumnElement,
+    Connection,
+    LargeBinary,
+    bindparam,
+    case,
+    column,
+    func,
+    select,
+    text,
+    union_all,
+)
 
 from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import RevisionRow
@@ -13,7 +25,7 @@ from twistedkv.storage.lookups import FoundRow, FoundRows
 from twistedkv.storage.sql.dialect import Dialect, Query, SeekingDialect, constant
 from twistedkv.storage.sql.schema import ByteLength, key_revisions, revisions
 
-MAX_TERMS = 64  # PostgreSQL takes about 10 ms to plan a statement with this many terms.
+TERMS = (1, 4, 16, 64)  # The possible numbers of terms. Each needs a statement of its own, which takes long to compile.
 
 _KEY = revisions.c.keys().index("key")
 
@@ -28,8 +40,8 @@ class KeyLookups:
     def find(self, connection: Connection, wanted: Sequence[tuple[bytes, int]], max_value_bytes: int) -> FoundRows:
         """If an entry does not match its row, the key is left out. Reading it alone then reports the corruption."""
         found: FoundRows = {}
-        for some in in_slices(wanted, MAX_TERMS):
-            terms = 1 << (len(some) - 1).bit_length()  # With powers of two, only a few statements are compiled.
+        for some in in_slices(wanted, TERMS[-1]):
+            terms = next(count for count in TERMS if count >= len(some))
             parameters: dict[str, object] = {"max_bytes": max_value_bytes}
             for number in range(terms):  # Spare terms find nothing.
                 key, last = some[number] if number < len(some) else (b"\0", 0)
@@ -45,26 +57,36 @@ class KeyLookups:
 
     def _build(self, terms: int) -> Query:
         """For each term that has an entry: its number, the length of the value, and the row without a large value."""
-        entries = union_all(*map(self._newest_entry, range(terms))).subquery()
-        is_its_row = revisions.c.revision == entries.c.revision
-        if isinstance(self._dialect, SeekingDialect):
-            joined = self._dialect.join_by_index(entries, revisions, is_its_row)
+        revision = key_revisions.c.revision
+        if isinstance(self._dialect, SeekingDialect):  # One subquery serves all terms.
+            # This is a text, because SQLAlchemy would compile values() again for each execution.
+            listed = text(f"VALUES {', '.join(f'({n}, :key_{n}, :last_{n})' for n in range(terms))}")
+            term, key, last = listed.columns(*(column(f"column{n}") for n in (1, 2, 3))).subquery().c
+            newest = self._entries(key, last).order_by(revision.desc()).limit(constant(1)).offset(constant(0))
+            # The offset keeps the database from copying the subquery to each place that uses it.
+            entries = (
+                select(term.label("term"), newest.scalar_subquery().label("revision")).offset(constant(0)).subquery()
+            )
+            joined = self._dialect.join_by_index(entries, revisions, revisions.c.revision == entries.c.revision)
         else:
-            joined = entries.outerjoin(revisions, is_its_row)
+            highest = func.max(revision).label("revision")
+            selects = (
+                self._entries(
+                    bindparam(f"key_{n}", type_=LargeBinary), bindparam(f"last_{n}", type_=BigInteger)
+                ).with_only_columns(constant(n).label("term"), highest)
+                for n in range(terms)
+            )
+            entries = union_all(*selects).subquery()
+            joined = entries.outerjoin(revisions, revisions.c.revision == entries.c.revision)
         row = joined.right.c
         small_value = case((ByteLength(row.value) <= bindparam("max_bytes", type_=BigInteger), row.value))
-        columns = (small_value if column is row.value else column for column in row)
-        return select(entries.c.term, ByteLength(row.value), *columns).select_from(joined)
+        columns = (small_value if each is row.value else each for each in row)
+        found = select(entries.c.term, ByteLength(row.value), *columns).select_from(joined)
+        return found.where(entries.c.revision.is_not(None))
 
-    def _newest_entry(self, number: int) -> Query:
-        key, last = bindparam(f"key_{number}", type_=LargeBinary), bindparam(f"last_{number}", type_=BigInteger)
-        revision = key_revisions.c.revision
-        entries = select(revision).where(self._dialect.equal(key_revisions.c.key, key), revision <= last)
-        if isinstance(self._dialect, SeekingDialect):
-            newest = entries.order_by(revision.desc()).limit(constant(1)).offset(constant(0)).subquery()
-        else:
-            newest = entries.with_only_columns(func.max(revision).label("revision")).subquery()
-        return select(constant(number).label("term"), newest.c.revision).where(newest.c.revision.is_not(None))
+    def _entries(self, key: ColumnElement[bytes], last: ColumnElement[int]) -> Query:
+        entry = key_revisions.c
+        return select(entry.revision).where(self._dialect.equal(entry.key, key), entry.revision <= last)
 
 
 def _verified(stored: Sequence[Any], value_bytes: int) -> FoundRow | None:
