@@ -439,11 +439,12 @@ class PlainPreviousRows:
         self._keys = _keys_of(dialect)
         self._puts = select(_row.revision, ByteLength(_row.value)).where(_row.revision.in_(_wanted), ~_row.tombstone)
 
-    def find(self, connection: Connection, wanted: Sequence[int]) -> dict[int, PreviousRow]:
+    def find(self, connection: Connection, wanted: Sequence[int]) -> tuple[dict[int, PreviousRow], Sequence[int]]:
         later = among(connection, self._keys, wanted)
         before = _newest.run(connection, [(key, pack(main_of(revision)) - 1) for revision, key in later.values()])
         puts = among(connection, self._puts, before)
-        return {revision: PreviousRow(*puts[old]) for revision, old in zip(later, before, strict=True) if old in puts}
+        found = {revision: PreviousRow(*puts[old]) for revision, old in zip(later, before, strict=True) if old in puts}
+        return found, wanted
 
 
 class PlainRevisionTimes(RevisionTimes):
