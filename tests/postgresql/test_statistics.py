@@ -89,6 +89,7 @@ class StatisticsTests(SynchronousTestCase):
             "rows": lambda: backend.rows(some),
             "rows_at": lambda: backend.rows_at([(b"k0007", some[0]), (b"h0007", some[0]), (b"none", some[0])], 100),
             "previous_rows": lambda: backend.previous_rows(some),
+            "next_changes": lambda: backend.next_changes(b"k0007", b"k0008", some[0], some[-1], 20),
             "surviving": lambda: backend.surviving(some[0], EVERYTHING, last, 20),
             "times": lambda: backend.times(mains),
             "first_after": lambda: backend.first_after(mains),

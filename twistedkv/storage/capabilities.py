@@ -3,7 +3,7 @@
 ========================  ==========================================================================================
 :class:`TimedBackend`     the times of revisions; all of its methods or none
 :class:`AuthoredBackend`  the authors and messages of revisions; :class:`FindsOrigins` reads many in one query
-:class:`FindsChanges`     the latest changes of some keys, for ``tkv history --prefix``, without reading all others
+:class:`FindsChanges`     the changes of some keys, for watches and ``tkv history``, without reading all others
 :class:`PagedBackend`     old revisions without their values; all of its methods or none
 :class:`SizedBackend`     pages that are limited by bytes; any of its methods
 :class:`FindsPrevious`    the previous pairs of many events in one query

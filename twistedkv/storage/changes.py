@@ -1,4 +1,4 @@
-"""Finds the latest changes of a range of keys."""
+"""Finds the changes of a range of keys."""
 
 from collections import deque
 from typing import NamedTuple, Protocol
@@ -18,8 +18,24 @@ class ChangeRow(NamedTuple):
     version: int
 
 
+class FoundRevisions(NamedTuple):
+    """The packed revisions at which a range of keys has changed, ascending."""
+
+    revisions: list[int]
+    last: int  # The list is complete up to this packed revision.
+
+
 class FindsChanges(Protocol):
-    """A backend that finds the latest changes of some keys without reading those of all others."""
+    """A backend that finds the changes of some keys without reading those of all others. Each method is optional."""
+
+    @optional(Exposes.NOTHING)
+    def next_changes(self, key: bytes, end: bytes, first: int, last: int, limit: int) -> FoundRevisions | None:
+        """Return the first rows of a range of keys with ``first <= revision <= last`` (packed), at most ``limit``.
+
+        To keep the call short, it may stop at any revision from ``first`` on. If it returns None, the member reads all
+        rows instead. ``end`` is that of :meth:`latest_changes`.
+        """
+        return None
 
     @optional(Exposes.NOTHING)
     def latest_changes(self: Backend, key: bytes, end: bytes, first: int, last: int, limit: int) -> list[ChangeRow]:

@@ -22,7 +22,7 @@ from twistedkv.server.watch.hub import WatchHub
 from twistedkv.server.watch.stream import WatchStream
 from twistedkv.state.watch.events import ResponseEncoder
 from twistedkv.state.watch.recent import PENDING_BYTES, RecentChanges
-from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, Bucket, pack
+from twistedkv.storage.backend import MAX_MAIN, Backend, BackendError, Batch, Bucket, pack
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.mvcc.fetching import read_pairs
 from twistedkv.storage.mvcc.index import KeyIndex
@@ -110,6 +110,7 @@ class WatchWorld:
         recent: number of revisions kept in memory.
         value_bytes: size of the values kept in memory.
         slice_size: if given, each :meth:`turn` has only one slice of this size.
+        backend: an empty database that is not open; by default, one in memory.
     """
 
     def __init__(
@@ -119,9 +120,10 @@ class WatchWorld:
         fragment_bytes: int = 1 << 20,
         slice_size: SliceSize | None = None,
         pending_bytes: int = PENDING_BYTES,
+        backend: Backend | None = None,
     ) -> None:
         self.clock = Clock()
-        self.backend = MemoryBackend()
+        self.backend = backend or MemoryBackend()
         self.backend.open()
         self.store = Store(KeyIndex(value_bytes))
         self.past: list[PastChange] = []
@@ -221,7 +223,7 @@ class WatchWorld:
         """Compact, and delete the rows immediately in the same way as the sweeper."""
         self.compact_of(self.store, self.backend, revision)
 
-    def compact_of(self, store: Store, backend: MemoryBackend, revision: int) -> None:
+    def compact_of(self, store: Store, backend: Backend, revision: int) -> None:
         """Like :meth:`compact`, for any store."""
         store.compact(revision)
         backend.write(store.take_batch())

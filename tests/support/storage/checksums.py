@@ -1,9 +1,10 @@
 """Damage that reads and the scan must find in every SQL database."""
 
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from tests.support.storage.databases import OnDatabase
 from twistedkv.storage.backend import FROM_KEY, Batch, Bucket, DamagedError, pack
+from twistedkv.storage.changes import FoundRevisions
 from twistedkv.storage.contract import EVERYTHING
 from twistedkv.storage.contract.case import put, tombstone
 from twistedkv.storage.mvcc.fetching import META_COMPACTED, chunks_of, pairs_of
@@ -66,6 +67,19 @@ class ChecksumCases(OnDatabase):
         backend = self.changed(f"DELETE FROM key_revisions {AT_4}")
         backend.write(Batch([put(7, b"a", version=3)]))
         self.assertRaises(DamagedError, backend.previous_rows, [pack(7)])
+
+    def test_next_changes(self) -> None:
+        """A search is declined if either table has lost a change of the range."""
+        self.assertEqual(self.search_after(), ([pack(2), pack(4)], pack(6)))
+        self.assertIsNone(self.search_after(f"DELETE FROM revisions {AT_4}", f"DELETE FROM key_revisions {AT_4}"))
+        for table in ("revisions", "key_revisions"):
+            for statement in (f"DELETE FROM {table} {AT_4}", f"UPDATE {table} SET revision = {pack(1)} {AT_4}"):
+                with self.subTest(statement=statement):
+                    self.assertIsNone(self.search_after(statement))
+
+    def search_after(self, *statements: str) -> FoundRevisions | None:
+        with closing(self.changed(*statements)) as backend:
+            return backend.next_changes(b"a", b"b", pack(2), pack(6), 10)
 
     def test_compaction(self) -> None:
         """Damage makes a compaction neither delete a live row, nor keep a deleted key, without an error."""

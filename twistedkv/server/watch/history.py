@@ -1,6 +1,7 @@
 """Reads past changes and previous pairs from the database, for watches that are behind.
 
-Each call of the database reads one slice, so that other calls can run in between.
+Each call of the database reads one slice, so that other calls can run in between. While a few watches want only a
+small part of the rows, the database searches for those rows, and the others are not read.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -16,14 +17,21 @@ from twistedkv.state.watch.events import EventList
 from twistedkv.state.watch.groups import WatchGroups
 from twistedkv.state.watch.recent import BATCH_BYTES, CHANGE_BYTES
 from twistedkv.storage.backend import SUB_BITS, Backend, DamagedError, RevisionRow, last_of, main_of, pack
+from twistedkv.storage.changes import FindsChanges, within
 from twistedkv.storage.mvcc.chunks import EvictedValue
 from twistedkv.storage.mvcc.encoding import encode_rows
 from twistedkv.storage.mvcc.fetching import compacted_in
 from twistedkv.storage.mvcc.store import ChangeSet, KeyChange
-from twistedkv.storage.paging import Page, scan_page
+from twistedkv.storage.optional import method_of
+from twistedkv.storage.paging import rows_page, scan_page
 from twistedkv.storage.previous import previous_rows
 
 _MOD_REVISION = b"\x18"  # The tag of KeyValue.mod_revision.
+SEARCHED_RANGES = 8  # Each range needs a search of its own, so reading all rows is faster for more ranges.
+SPARSE_FACTOR = 10  # A search pays off if there are this many rows for each one that is wanted.
+_SEARCH_BYTES = 256 << 10  # A search counts as this part of a batch, because new watches wait for the end of the batch.
+
+type _Ranges = set[tuple[bytes, bytes]]
 
 
 class HistoryDatabase(Protocol):
@@ -47,6 +55,13 @@ class HistoryBatch(NamedTuple):
     compacted: int = -1  # The database's compact revision. Changes before it may be missing.
 
 
+class _Rows(NamedTuple):
+    """The result of one call of the database."""
+
+    rows: list[RevisionRow]
+    last: int  # No wanted row up to this packed revision is missing.
+
+
 class RevisionTooLargeError(Exception):
     """The changes that the watches want of one revision do not fit in memory."""
 
@@ -63,6 +78,7 @@ class HistoryReader:
         self._database = database
         self._budget = budget
         self._written = 0  # The database is known to have all revisions up to this one.
+        self._declined: _Ranges = set()  # The database does not search for these ranges, so it is not asked again.
 
     def read(self, first: int, last: int, wanted: WatchGroups) -> Steps[HistoryBatch]:
         """Read a batch of whole revisions from ``first`` on, at most up to ``last``, which must be applied.
@@ -76,12 +92,22 @@ class HistoryReader:
         changes: list[KeyChange] = []
         start, newest, current, size = pack(first), last, 0, 0
         wants_puts = any(watch.options.puts for watch in wanted)
+        ranges = wanted.ranges(SEARCHED_RANGES)
+        limit = 0  # The most rows that the next search may find; 0 if all rows are read instead.
         while start <= last_of(last):
             if start > last_of(self._written):
                 yield self._database.flush()
                 self._written = newest
             end = last_of(min(last, self._written))
-            page: Page = yield self._database.run(_scan, start, end, self._budget.size)
+            page: _Rows | None
+            if limit:
+                page = yield self._database.run(_search, ranges, start, end, self._budget.size._replace(items=limit))
+                size += _SEARCH_BYTES
+            else:
+                page = yield self._database.run(_scan, start, end, self._budget.size)
+            if page is None:
+                self._declined, limit = ranges, 0
+                continue
             rows = page.rows if wants_puts else [row for row in page.rows if row.tombstone]
             keys = yield from self._wanted_keys(rows, wanted)
             rows = [row for row in rows if row.key in keys]
@@ -101,13 +127,19 @@ class HistoryReader:
                 before = previous.get(row.revision)
                 changes.append(KeyChange(row.key, pair, before, bool(row.tombstone)))
                 size += CHANGE_BYTES + len(pair) + (before.value_bytes if before else 0)
-            start = (page.rows[-1].revision if page.more else end) + 1
+            if limit and len(page.rows) * SPARSE_FACTOR > main_of(page.last - start):
+                limit = 0
+            elif not limit and ranges and ranges != self._declined and _are_sparse(ranges, page.rows):
+                limit = len(page.rows)  # This is fewer if the rows are large, and so slower to search.
+            start = page.last + 1
             if size >= BATCH_BYTES:
                 last = min(last, main_of(start - 1))
                 if changes and last >= current and not self._has_room(changes):
                     if len(change_sets) == 1:
                         raise RevisionTooLargeError(current, [each.key for each in changes[:: len(changes) // 256 + 1]])
                     last = change_sets.pop().revision - 1
+        if last == newest:
+            self._declined = set()
         return HistoryBatch(change_sets, last, (yield self._database.run(compacted_in)))
 
     def _has_room(self, changes: list[KeyChange]) -> bool:
@@ -165,8 +197,30 @@ class HistoryReader:
         return compacted
 
 
-def _scan(backend: Backend, first: int, last: int, size: SliceSize) -> Page:
-    return scan_page(backend, first, last, size.items, size.bytes)
+def _scan(backend: Backend, first: int, last: int, size: SliceSize) -> _Rows:
+    rows, more = scan_page(backend, first, last, size.items, size.bytes)
+    return _Rows(rows, rows[-1].revision if more else last)
+
+
+def _are_sparse(ranges: _Ranges, rows: list[RevisionRow]) -> bool:
+    """Whether few of the last rows are in these ranges."""
+    sample = rows[-100:]
+    return SPARSE_FACTOR * sum(within(row.key, key, end) for row in sample for key, end in ranges) < len(sample)
+
+
+def _search(backend: Backend, ranges: _Ranges, first: int, last: int, size: SliceSize) -> _Rows | None:
+    """Like :func:`_scan`, but only for the rows of these ranges; None if the database declines to search."""
+    revisions: set[int] = set()
+    for key, end in ranges:
+        found = method_of(backend, FindsChanges.next_changes)(key, end, first, last, size.items)
+        if found is None:
+            return None
+        revisions.update(found.revisions)
+        last = found.last
+    wanted = sorted(revision for revision in revisions if revision <= last)[: size.items]
+    rows, more = rows_page(backend, wanted, size.bytes)
+    more = more or len(rows) == size.items
+    return _Rows(rows, rows[-1].revision if more else last)
 
 
 def _check_compacted(backend: Backend, revision: int) -> None:

@@ -87,6 +87,11 @@ class WatchGroups:
     def __bool__(self) -> bool:
         return bool(self._groups)
 
+    def ranges(self, limit: int) -> set[tuple[bytes, bytes]]:
+        """The watched ranges, each with an end; empty if there are more than ``limit`` groups."""
+        few = self._groups if len(self._groups) <= limit else {}
+        return {(options.key, options.range_end or options.key + b"\0") for options in few}
+
     def add(self, watch: Watch) -> None:
         """Add a watch that is in no group."""
         options = watch.options

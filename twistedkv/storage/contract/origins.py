@@ -31,6 +31,21 @@ class OriginsContract(BackendCase):
                 left = [record.last for record in backend.scan_origins(0, MAX_MAIN, 10)]
                 self.assert_result(left, kept, "compact() has to delete just the origins without rows", f"{compacted=}")
 
+    def test_next_changes(self) -> None:
+        """A search that is not declined has all changes of the range, up to the revision that it has reached."""
+        keys = [b"a", *[b"c"] * 70, b"b" * 2_000, b"b", b"a"]
+        rows = [put(2 + at // 2, key, sub=at % 2) for at, key in enumerate(keys)] + [tombstone(39, b"a")]
+        self.write(*rows)
+        for key, end in [(b"a", b"a\0"), (b"a", b"c"), (b"b", FROM_KEY), (b"b" * 2_001, b"c"), (b"d", b"e")]:
+            for first, last, limit in [(0, pack(39), 9), (pack(2, 1), pack(38), 1), (pack(30), pack(60), 2)]:
+                if found := method_of(self.backend, FindsChanges.next_changes)(key, end, first, last, limit):
+                    wanted = [row.revision for row in rows if within(row.key, key, end) and first <= row.revision]
+                    promise = "next_changes() has to return the first rows of the range, within its bounds"
+                    self.assert_result(found.revisions, [each for each in wanted if each <= found.last], promise)
+                    self.assert_result(
+                        (first <= found.last <= last, len(found.revisions) <= limit), (True, True), promise
+                    )
+
     def test_latest_changes(self) -> None:
         """The latest changes of a range are found, however many changes of other keys follow them."""
         long = b"b" * 2_000
