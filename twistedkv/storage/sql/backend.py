@@ -43,7 +43,7 @@ from twistedkv.storage.backend import (
     last_of,
     main_of,
 )
-from twistedkv.storage.changes import ChangeRow
+from twistedkv.storage.changes import ChangeRow, FoundRevisions
 from twistedkv.storage.lookups import FoundRows
 from twistedkv.storage.mvcc.fetching import META_COMPACTED, compacted_in, read_compacted
 from twistedkv.storage.paging import PAGE_BYTES, ColumnPage, KeyColumns, Page, SizedBackend
@@ -71,7 +71,7 @@ from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, disconnect, highest
 from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.sql.longkeys import restore
-from twistedkv.storage.sql.queries.changes import latest_changes
+from twistedkv.storage.sql.queries.changes import RangeChanges
 from twistedkv.storage.sql.queries.lookups import KeyLookups
 from twistedkv.storage.sql.queries.origins import drop_unused_origins, origins_at, scan_origins
 from twistedkv.storage.sql.queries.rows import visited_columns
@@ -122,6 +122,7 @@ class SQLBackend:
         self._gaps = HistoryGapCheck(lambda: self.records(Bucket.META))
         self._queries = queries_of(dialect)
         self._lookups = KeyLookups(dialect)
+        self._changes = RangeChanges(dialect)
         self._writer = BatchWriter(dialect)
         self._usage = SpaceUsage(dialect)
         self._index_rows = index_rows(dialect)
@@ -345,8 +346,8 @@ class SQLBackend:
     def previous_rows(self, revisions: Sequence[int]) -> dict[int, PreviousRow]:
         with self._connected() as connection:
             self._catch_up(connection, max(revisions, default=0))
-            found = self._queries.previous.find(connection, revisions)
-            check_previous(self._dialect, connection, revisions, found, lambda: compacted_in(self))
+            found, unconfirmed = self._queries.previous.find(connection, revisions)
+            check_previous(self._dialect, connection, unconfirmed, found, lambda: compacted_in(self))
             return found
 
     def last_time(self) -> RevisionTime | None:
@@ -381,7 +382,12 @@ class SQLBackend:
     def latest_changes(self, key: bytes, end: bytes, first: int, last: int, limit: int) -> list[ChangeRow]:
         with self._connected() as connection:
             self._catch_up(connection, last)
-            return latest_changes(self._dialect, connection, key, end, first, last, limit)
+            return self._changes.latest(connection, key, end, first, last, limit)
+
+    def next_changes(self, key: bytes, end: bytes, first: int, last: int, limit: int) -> FoundRevisions | None:
+        with self._connected() as connection:
+            self._catch_up(connection, last)
+            return self._changes.next(connection, key, end, first, last, limit)
 
     def size(self) -> Size:
         with self._connected() as connection:

@@ -77,7 +77,8 @@ def check_previous(
     A checksum would not show that the right entry was passed over, but the versions do, except before a deletion.
     """
     query = select(*_row["revision", "key", "version"]).where(_row.revision.in_(bindparam("some", expanding=True)))
-    parts = in_slices(sorted({*wanted, *(row.revision for row in found.values())}), _REVISIONS_PER_SELECT)
+    earlier = (found[later].revision for later in wanted if later in found)
+    parts = in_slices(sorted({*wanted, *earlier}), _REVISIONS_PER_SELECT)
     heads = {row[0]: row[1:] for some in parts for row in dialect.rows(connection, query, {"some": some})}
     compacted = cache(compacted)
     for later in heads.keys() & wanted:
@@ -86,7 +87,7 @@ def check_previous(
         if old is None:
             is_plausible = version == 1 or main_of(later) <= compacted()
         else:
-            is_plausible = heads[old][0] == key and version in (0, 1, heads[old][1] + 1)
+            is_plausible = old in heads and heads[old][0] == key and version in (0, 1, heads[old][1] + 1)
         if not is_plausible:  # A transaction may have changed the key twice, so search without the index.
             before = select(_row.revision, _row.tombstone).where(_row.key == key, _row.revision < pack(main_of(later)))
             row = connection.execute(before.order_by(_row.revision.desc()).limit(1)).first()
