@@ -11,7 +11,7 @@ from twistedkv.storage.backend import Batch, Bucket, DamagedError, RevisionTime,
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put, tombstone
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.paging import compact_step
-from twistedkv.storage.sql import writer
+from twistedkv.storage.sql import deletions, writer
 from twistedkv.storage.sql.queries import compaction, pages, plain, rows
 from twistedkv.storage.sql.schema import HEAD_BYTES
 
@@ -173,6 +173,25 @@ class CostCases(PartCases):
         for _ in range(4):
             steps.append(compact_step(self.backend, 103, steps[-1][1], 50))
         self.assertEqual(steps[1:], [(1, pack(1)), (2, pack(3)), (20, pack(23)), (50, pack(73))])
+
+    def test_compactions_with_short_and_long_keys(self) -> None:
+        """Whether a step lists its keys in several statements, or has a long one, it leaves the reference's rows."""
+        self.patch(deletions, "KEYS_PER_STATEMENT", 3)
+        self.patch(compaction, "LISTED_KEY_BYTES", 10)
+        dice, reference = Random(2), MemoryBackend()
+        keys = [b"\0", b",", b"\xff\0", b"a long enough key", *(b"k%d" % number for number in range(20))]
+        for first in range(1, 600, 60):
+            changes = (dice.choice((put, put, tombstone))(main, dice.choice(keys)) for main in range(first, first + 60))
+            batch, compacted, limit = Batch(list(changes)), first + dice.randrange(59), dice.randint(2, 30)
+            for backend in (self.backend, reference):
+                backend.write(batch)
+                _, last = backend.compact(compacted, 0, limit)
+                while last:
+                    _, last = backend.compact(compacted, last, limit)
+            left = reference.scan(0, EVERYTHING, 1_000)
+            self.assertEqual(self.backend.scan(0, EVERYTHING, 1_000), left)
+            entries = self.select("SELECT revision FROM key_revisions ORDER BY revision")
+            self.assertEqual(entries, [(row.revision,) for row in left])
 
     def test_compaction_with_a_damaged_index(self) -> None:
         """The only row of a key is kept although it has no entry."""

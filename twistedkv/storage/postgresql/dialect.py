@@ -368,7 +368,7 @@ class PostgreSQL(SeekingDialect):
         *columns, first = newest = ordered.prefix_with(distinct).subquery().c
         return select(*columns).where(newest.value_bytes != constant(DELETED)).order_by(first, newest.key)
 
-    def joined(self, number: ColumnElement[int], separator: str) -> ColumnElement[str]:
+    def joined(self, number: ColumnElement[Any], separator: str) -> ColumnElement[str]:
         return func.string_agg(cast(number, Text), literal_column(f"'{separator}'"), type_=Text)
 
     def joined_bytes(self, data: ColumnElement[bytes]) -> ColumnElement[bytes]:

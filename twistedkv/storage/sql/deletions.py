@@ -13,10 +13,11 @@ from twistedkv.storage.checksums import tombstone_checksums
 from twistedkv.storage.mvcc.cleared import BUCKET, MAX_KEY_BYTES, ClearingRecords, RecordKey
 from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 from twistedkv.storage.sql.dialect import Dialect
-from twistedkv.storage.sql.schema import buckets, revisions
+from twistedkv.storage.sql.schema import buckets, key_revisions, revisions
 
 TOMBSTONES_PER_STATEMENT = 320  # This makes 960 parameters. SQLite before 3.32 allowed 999.
 STATEMENT_BYTES = 4 << 20  # The keys in one statement have at most this size.
+KEYS_PER_STATEMENT = 250  # A statement of delete_entries() has two parameters for each key.
 _COLLECTED_ROWS: Final = 2_000  # The rows for `insert_rows` are inserted once this many have been collected.
 _INSERT: Final = f"INSERT INTO {revisions.name} ({', '.join(revisions.c.keys())}) VALUES "
 
@@ -70,6 +71,27 @@ def clear_prefixes(
         sums[BUCKET.value] -= int(connection.execute(_SUM, bounds).scalar() or 0)
         connection.execute(_CLEAR, bounds)
     return records.others
+
+
+def delete_entries(connection: Connection, keys: Iterable[tuple[bytearray, int]], after: int, last: int) -> int:
+    """Delete the entries of keys from the revision ``after``, exclusive, to ``last``. Returns their number.
+
+    This is for a dialect with ``deletes_listed_keys``.
+
+    Args:
+        keys: each key, with the revision to keep, or 0.
+    """
+    marks = ", ".join("?" * KEYS_PER_STATEMENT)
+    statement = (
+        f"DELETE FROM {key_revisions.name}"
+        f" WHERE key IN ({marks}) AND revision NOT IN ({marks}) AND revision > ? AND revision <= ?"
+    )
+    deleted = 0
+    for some in batched(keys, KEYS_PER_STATEMENT):
+        padding = some[-1:] * (KEYS_PER_STATEMENT - len(some))  # The driver then has to cache only one statement.
+        names, kept = zip(*some, *padding, strict=True)
+        deleted += connection.exec_driver_sql(statement, (*names, *kept, after, last)).rowcount
+    return deleted
 
 
 def _groups(parts: Iterable[Insertion[RevisionRow]]) -> Iterator[Sequence[tuple[int, bytes]]]:

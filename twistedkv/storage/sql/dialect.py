@@ -550,6 +550,9 @@ class SeekingDialect(DirectDialect):
     has whole keys, even if only their heads are indexed.
     """
 
+    # Whether a compaction fetches keys with the function hex(), and lists them in the statements that delete entries.
+    deletes_listed_keys = False
+
     def or_replace(self, columns: Sequence[str]) -> str:
         return f"ON CONFLICT (key) DO UPDATE SET {', '.join(f'{name} = excluded.{name}' for name in columns)}"
 
@@ -565,7 +568,7 @@ class SeekingDialect(DirectDialect):
         """Reduce a query of ``key_revisions`` to the newest entry of each key, except tombstones, in key order."""
 
     @abstractmethod
-    def joined(self, number: ColumnElement[int], separator: str) -> ColumnElement[str]:
+    def joined(self, number: ColumnElement[Any], separator: str) -> ColumnElement[str]:
         """An aggregate: the numbers of all rows as one text."""
 
     @abstractmethod

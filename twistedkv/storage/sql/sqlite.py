@@ -129,6 +129,8 @@ class SQLite(SeekingDialect):
     paramstyle = "qmark"
     max_value_bytes = 999_000_000  # A row can have 1 GB: https://www.sqlite.org/limits.html#max_length
     tombstone_row = "(?, ?, 0, 0, 0, x'', 1, ?)"
+    # If a DELETE has a subquery, SQLite first collects the rows and then seeks each again, which takes twice as long.
+    deletes_listed_keys = True
     views = SQLiteExpressions()
     connect_args = {"timeout": BUSY_TIMEOUT_S}
 
@@ -269,7 +271,7 @@ class SQLite(SeekingDialect):
         )
         return grouped.group_by(entry.key).having(entry.value_bytes != constant(DELETED)).order_by(entry.key)
 
-    def joined(self, number: ColumnElement[int], separator: str) -> ColumnElement[str]:
+    def joined(self, number: ColumnElement[Any], separator: str) -> ColumnElement[str]:
         return func.group_concat(number, literal_column(f"'{separator}'"), type_=Text)
 
     def joined_bytes(self, data: ColumnElement[bytes]) -> ColumnElement[bytes]:

@@ -12,16 +12,16 @@ For example, a compaction at revision 6 examines the revisions 2 to 5 in one ste
     5         delete c  dropped, because it is a tombstone
     6         put b     examined by the next step
 
-The step runs these statements, which are simplified. The first one returns kept = "4" and oldest = "2,3,5"::
+The step runs these statements, which are simplified. The first one returns outcomes = "4,0,0" and oldest = "2,3,5"::
 
-    SELECT count(*), group_concat(outcome), group_concat(oldest) FROM (
+    SELECT group_concat(outcome), group_concat(oldest), group_concat(<the key's earlier revisions>) FROM (
       SELECT oldest, CASE coalesce((
           SELECT coalesce((SELECT CONFIRMED FROM revisions WHERE <this row agrees with the entry>), REFUTED)
           FROM key_revisions entry
           WHERE entry.key = latest.key AND entry.revision BETWEEN latest.revision AND :compacted
             AND (entry.revision > latest.revision OR <the entry is a tombstone>)
           LIMIT 1
-        ), NO_REASON) WHEN NO_REASON THEN latest.revision WHEN REFUTED THEN -1 END AS outcome
+        ), NO_REASON) WHEN NO_REASON THEN latest.revision WHEN REFUTED THEN -1 ELSE 0 END AS outcome
       FROM (
         SELECT key, min(revision) AS oldest, max(revision) AS revision FROM revisions WHERE <examined> GROUP BY key
       ) latest
@@ -31,7 +31,8 @@ The step runs these statements, which are simplified. The first one returns kept
         AND <examined> AND revision NOT IN (:kept);
     DELETE FROM revisions WHERE <examined> AND revision NOT IN (:kept);
 
-A key's outcome is the revision to keep, NULL to drop all its examined rows, or -1 if an entry contradicts its row.
+A key's outcome is the revision to keep, 0 to drop all its examined rows, or -1 if an entry contradicts its row. The
+list ``kept`` has the revisions to keep.
 """
 
 from typing import NamedTuple
@@ -40,18 +41,21 @@ from sqlalchemy import (
     BigInteger,
     ColumnElement,
     Connection,
+    FromClause,
     Text,
     and_,
     bindparam,
     case,
     delete,
     func,
+    null,
     or_,
     select,
     true,
 )
 
 from twistedkv.storage.backend import DamagedError
+from twistedkv.storage.sql.deletions import delete_entries
 from twistedkv.storage.sql.dialect import SeekingDialect, constant
 from twistedkv.storage.sql.schema import DELETED, key_revisions, revisions
 from twistedkv.storage.sql.usage import SpaceUsage
@@ -59,9 +63,11 @@ from twistedkv.storage.sql.usage import SpaceUsage
 # One step examines rows up to this size, because the database visits each page of the rows that it deletes.
 STEP_BYTES = 64 << 20
 STEP_KEYS = 5_000  # One step examines about this many keys. Each takes about 10 µs, and may change a page of the index.
+LISTED_KEY_BYTES = 1024  # Longer keys are not fetched for delete_entries(), because their list could be huge.
 # Whether an entry is a reason to drop the last examined row of a key, and whether the entry's own row agrees with it.
 _NO_REASON, _CONFIRMED, _REFUTED = range(3)
 _CORRUPT_KEY = -1  # The outcome for a key whose reason is refuted. No revision is negative.
+_KEEP_NONE = 0  # The outcome for a key whose examined rows are all dropped.
 MISMATCH = "the database is damaged: key_revisions does not match the rows of a compaction"
 
 _after, _stop, _compacted, _limit, _last_earlier = (
@@ -79,6 +85,15 @@ class CompactionStep(NamedTuple):
     earlier: list[int]
 
 
+class _Survey(NamedTuple):
+    """What a query has found for the keys of the examined rows. Each list has commas between its items."""
+
+    earlier: str | None  # The revisions of these keys up to ``last_earlier``.
+    outcomes: str | None = None  # This and the following lists have an item for each key, in the same order.
+    oldest: str | None = None
+    hex_keys: str | None = None  # Only with ``deletes_listed_keys``. Long keys are left out.
+
+
 class CompactionQueries:
     """The queries of a compaction, built once.
 
@@ -92,17 +107,15 @@ class CompactionQueries:
         self._step = select(func.count(), func.max(step.c.revision), func.sum(step.c.size))
 
         keys = select(revisions.c.key).where(_in_step(_revision)).group_by(revisions.c.key).subquery()
-        is_earlier = and_(dialect.equal(_entry.key, keys.c.key), _entry.revision <= _last_earlier)
-        joined = dialect.join_by_index(keys, key_revisions, is_earlier)
-        found = joined.right.c
-        totals = func.count(found.revision), dialect.joined(found.revision, ","), func.sum(found.value_bytes)
-        self._earlier = select(*totals).select_from(joined)
+        self._only_earlier = select(_earlier_revisions(dialect, keys)).select_from(keys)
 
         earlier = bindparam("earlier", type_=Text)
+        is_earlier = dialect.among(_revision, earlier)
+        self._earlier_bytes = select(func.sum(func.length(revisions.c.value))).where(is_earlier)
         # IS TRUE makes the list a filter. Otherwise the database may look up each key with each of its revisions.
         is_listed = and_(_entry.revision <= _after, _entry.revision.in_(dialect.numbers(earlier)).is_(true()))
-        self._earlier_rows = _Deletion(dialect, dialect.among(_revision, earlier), is_listed)
-        self._new_rows = _Deletion(dialect, _in_step(_revision), _in_step(_entry.revision))
+        self._earlier_rows = _Deletion(dialect, is_earlier, is_listed, finds_earlier=False)
+        self._new_rows = _Deletion(dialect, _in_step(_revision), _in_step(_entry.revision), finds_earlier=True)
         self._rows_per_key = 1.0  # The ratio that the previous step has found.
 
     def step(
@@ -125,24 +138,30 @@ class CompactionQueries:
         last_earlier = after if keeps_after is None else keeps_after
         bounds: dict[str, object] = {"after": after, "compacted": compacted, "last_earlier": last_earlier}
         limit = min(limit, int(STEP_KEYS * self._rows_per_key))
+        query = self._new_rows.survey if keeps_after is None else self._only_earlier
         while True:
             rows, stop, size_bytes = connection.execute(self._step, {**bounds, "limit": limit}).one()
             if not rows:
                 return CompactionStep(0, 0, [])
             bounds["stop"] = stop
-            earlier_rows, earlier, earlier_bytes = connection.execute(self._earlier, bounds).one()
-            size_bytes += earlier_bytes or 0
+            survey = _Survey(*connection.execute(query, bounds).one())
+            if survey.earlier:
+                size_bytes += connection.scalar(self._earlier_bytes, {"earlier": survey.earlier}) or 0
             if rows == 1 or size_bytes <= STEP_BYTES:
                 break
             limit = max(1, rows * STEP_BYTES // size_bytes)
-        deleted = 0
+        earlier, deleted, keys = _numbers(survey.earlier), 0, rows
         if earlier:  # These go first, because the newer rows that confirm their deletion may be deleted next.
-            deleted, _ = self._earlier_rows.run(connection, {**bounds, "earlier": earlier}, earlier_rows, usage)
-            if deleted < earlier_rows:  # A row that has replaced one of the earlier rows has no entry.
+            listed = {**bounds, "earlier": survey.earlier}
+            found = _Survey(*connection.execute(self._earlier_rows.survey, listed).one())
+            deleted, _ = self._earlier_rows.run(connection, listed, found, len(earlier), (0, last_earlier), usage)
+            if deleted < len(earlier):  # A row that has replaced one of the earlier rows has no entry.
                 raise DamagedError(MISMATCH)
-        more, keys = self._new_rows.run(connection, bounds, rows, usage) if keeps_after is None else (0, rows)
+        if keeps_after is None:
+            more, keys = self._new_rows.run(connection, bounds, survey, rows, (after, stop), usage)
+            deleted += more
         self._rows_per_key = rows / keys
-        return CompactionStep(deleted + more, stop, [*map(int, earlier.split(","))] if earlier else [])
+        return CompactionStep(deleted, stop, earlier)
 
 
 class _Deletion:
@@ -152,10 +171,16 @@ class _Deletion:
 
     Args:
         examined, examined_entries: the conditions for these rows in ``revisions`` and in ``key_revisions``.
+        finds_earlier: whether the survey includes the earlier revisions. Their entries are in the pages that it reads.
     """
 
     def __init__(
-        self, dialect: SeekingDialect, examined: ColumnElement[bool], examined_entries: ColumnElement[bool]
+        self,
+        dialect: SeekingDialect,
+        examined: ColumnElement[bool],
+        examined_entries: ColumnElement[bool],
+        *,
+        finds_earlier: bool,
     ) -> None:
         ends = select(revisions.c.key, func.min(_revision).label("oldest"), func.max(_revision).label("revision"))
         latest = ends.where(examined).group_by(revisions.c.key).subquery()
@@ -176,8 +201,14 @@ class _Deletion:
         reason = reason_to_drop.limit(constant(1)).offset(constant(0)).scalar_subquery()
         outcomes = (constant(_NO_REASON), latest.c.revision), (constant(_REFUTED), constant(_CORRUPT_KEY))
         # This runs the subquery only once.
-        outcome = case(*outcomes, value=func.coalesce(reason, constant(_NO_REASON)))
-        self._kept = select(func.count(), dialect.joined(outcome, ","), dialect.joined(latest.c.oldest, ","))
+        outcome = case(*outcomes, value=func.coalesce(reason, constant(_NO_REASON)), else_=constant(_KEEP_NONE))
+        hex_key = case((func.length(latest.c.key) <= constant(LISTED_KEY_BYTES), func.hex(latest.c.key)))
+        self.survey = select(
+            _earlier_revisions(dialect, latest) if finds_earlier else null(),
+            dialect.joined(outcome, ","),
+            dialect.joined(latest.c.oldest, ","),
+            dialect.joined(hex_key, ",") if dialect.deletes_listed_keys else null(),
+        )
 
         kept = dialect.numbers(bindparam("kept", type_=Text))
         # If any row of a key is dropped, its oldest one is. So the other rows need not be read for their keys.
@@ -186,23 +217,55 @@ class _Deletion:
         self._unindex = delete(key_revisions).where(
             dialect.one_of(dialect.parts(_entry.key)[0], heads), examined_entries, _entry.revision.not_in(kept)
         )
+        self._examined = examined
         self._is_dropped = and_(examined, _revision.not_in(kept))
-        self._drop = delete(revisions).where(self._is_dropped)
 
-    def run(self, connection: Connection, bounds: dict[str, object], rows: int, usage: SpaceUsage) -> tuple[int, int]:
-        """Examine this many rows. Returns how many of them were deleted, and how many keys they had."""
-        keys, kept, oldest = connection.execute(self._kept, bounds).one()
-        outcomes = kept.split(",") if kept else []
-        if str(_CORRUPT_KEY) in outcomes:
+    def run(
+        self,
+        connection: Connection,
+        bounds: dict[str, object],
+        survey: _Survey,
+        rows: int,
+        span: tuple[int, int],
+        usage: SpaceUsage,
+    ) -> tuple[int, int]:
+        """Delete what a survey of this many rows drops. Returns the numbers of deleted rows and of examined keys.
+
+        Args:
+            span: the examined entries of each key are those after the first of these revisions, up to the second.
+        """
+        outcomes = _numbers(survey.outcomes)
+        if _CORRUPT_KEY in outcomes:
             raise DamagedError(MISMATCH)
-        dropped = rows - len(outcomes)
-        if dropped:
-            bounds = {**bounds, "kept": kept or "", "oldest": oldest}
-            if connection.execute(self._unindex, bounds).rowcount != dropped:
-                raise DamagedError(MISMATCH)
-            usage.subtract(connection, self._is_dropped, bounds)
-            connection.execute(self._drop, bounds)
-        return dropped, keys
+        kept = [outcome for outcome in outcomes if outcome != _KEEP_NONE]
+        dropped = rows - len(kept)
+        if not dropped:
+            return 0, len(outcomes)
+        bounds = {**bounds, "kept": ",".join(map(str, kept)), "oldest": survey.oldest or ""}
+        hex_keys = survey.hex_keys.split(",") if survey.hex_keys else []
+        if len(hex_keys) == len(outcomes):
+            keys = zip(hex_keys, outcomes, _numbers(survey.oldest), strict=True)
+            changed = [(bytearray.fromhex(key), outcome) for key, outcome, oldest in keys if outcome != oldest]
+            unindexed = delete_entries(connection, changed, *span)
+        else:
+            unindexed = connection.execute(self._unindex, bounds).rowcount
+        if unindexed != dropped:
+            raise DamagedError(MISMATCH)
+        is_dropped = self._is_dropped if kept else self._examined  # A plain range is deleted faster.
+        usage.subtract(connection, is_dropped, bounds)
+        connection.execute(delete(revisions).where(is_dropped), bounds)
+        return dropped, len(outcomes)
+
+
+def _earlier_revisions(dialect: SeekingDialect, keys: FromClause) -> ColumnElement[str]:
+    """An aggregate over ``keys``: all their revisions up to the parameter ``last_earlier``."""
+    is_earlier = and_(dialect.equal(_entry.key, keys.c.key), _entry.revision <= _last_earlier)
+    of_key = select(dialect.joined(_entry.revision, ",")).where(is_earlier).correlate(keys)
+    return dialect.joined(of_key.scalar_subquery(), ",")
+
+
+def _numbers(joined: str | None) -> list[int]:
+    return list(map(int, joined.split(","))) if joined else []
 
 
 def _in_step(revision: ColumnElement[int]) -> ColumnElement[bool]:
