@@ -150,7 +150,7 @@ class CompactionQueries:
             if rows == 1 or size_bytes <= STEP_BYTES:
                 break
             limit = max(1, rows * STEP_BYTES // size_bytes)
-        earlier, deleted, keys = _numbers(survey.earlier), 0, rows
+        earlier, deleted, keys = list(map(int, _items(survey.earlier))), 0, rows
         if earlier:  # These go first, because the newer rows that confirm their deletion may be deleted next.
             listed = {**bounds, "earlier": survey.earlier}
             found = _Survey(*connection.execute(self._earlier_rows.survey, listed).one())
@@ -234,18 +234,18 @@ class _Deletion:
         Args:
             span: the examined entries of each key are those after the first of these revisions, up to the second.
         """
-        outcomes = _numbers(survey.outcomes)
-        if _CORRUPT_KEY in outcomes:
+        outcomes, keep_none = _items(survey.outcomes), str(_KEEP_NONE)
+        if str(_CORRUPT_KEY) in outcomes:
             raise DamagedError(MISMATCH)
-        kept = [outcome for outcome in outcomes if outcome != _KEEP_NONE]
+        kept = [outcome for outcome in outcomes if outcome != keep_none]
         dropped = rows - len(kept)
         if not dropped:
             return 0, len(outcomes)
-        bounds = {**bounds, "kept": ",".join(map(str, kept)), "oldest": survey.oldest or ""}
-        hex_keys = survey.hex_keys.split(",") if survey.hex_keys else []
+        bounds = {**bounds, "kept": ",".join(kept), "oldest": survey.oldest or ""}
+        hex_keys = _items(survey.hex_keys)
         if len(hex_keys) == len(outcomes):
-            keys = zip(hex_keys, outcomes, _numbers(survey.oldest), strict=True)
-            changed = [(bytearray.fromhex(key), outcome) for key, outcome, oldest in keys if outcome != oldest]
+            keys = zip(hex_keys, outcomes, _items(survey.oldest), strict=True)
+            changed = [(bytearray.fromhex(key), int(outcome)) for key, outcome, oldest in keys if outcome != oldest]
             unindexed = delete_entries(connection, changed, *span)
         else:
             unindexed = connection.execute(self._unindex, bounds).rowcount
@@ -264,8 +264,8 @@ def _earlier_revisions(dialect: SeekingDialect, keys: FromClause) -> ColumnEleme
     return dialect.joined(of_key.scalar_subquery(), ",")
 
 
-def _numbers(joined: str | None) -> list[int]:
-    return list(map(int, joined.split(","))) if joined else []
+def _items(joined: str | None) -> list[str]:
+    return joined.split(",") if joined else []
 
 
 def _in_step(revision: ColumnElement[int]) -> ColumnElement[bool]:
