@@ -40,12 +40,14 @@ CONNECT_TIMEOUT_S: Final = 10.0
 CALL_TIMEOUT_S: Final = 10.0
 _CLOSING_CHECK_S: Final = 0.1
 _SILENT_S: Final = 1.5
+# The server works on these calls while the client prepares the next ones. Otherwise each would wait for the other.
+_CALLS_PER_WRITE: Final = 16
 _DOWNLOADS: Final = (SNAPSHOT.path, RANGE_STREAM.path)  # These streams end by themselves, and cannot be resumed.
 
 
 @implementer(IPushProducer)
 class GrpcClient(protocol.Protocol):
-    """One connection to a gRPC server. All calls made in one reactor iteration are sent in one write.
+    """One connection to a gRPC server. Calls made in one reactor iteration are sent together, in groups of up to 16.
 
     Args:
         endpoint: the server's address.
@@ -61,6 +63,7 @@ class GrpcClient(protocol.Protocol):
         self._write_batch = write_batch or WriteBatch(reactor)
         self._grpc = GrpcClientConnection(endpoint.authority, "https" if endpoint.secure else "http")
         self._blocked = False
+        self._unsent_calls = 0  # The unary calls since the last write.
         self.is_lost = False  # Whether the connection is closed.
         self.lost_reason: BaseException | None = None
         self._closed: Deferred[None] = Deferred()  # This fires after all calls have failed.
@@ -127,22 +130,33 @@ class GrpcClient(protocol.Protocol):
         """
 
         def on_reply(code: int, text: str, body: bytes) -> None:
-            if code == Code.OK:
-                reply.callback(body)
-            else:
+            if timer is not None:
+                timer.cancel()
+            if code:
                 reply.errback(RPCError(Code(code), text))
+            else:
+                reply.callback(body)
 
-        def give_up(_: Deferred[bytes]) -> None:
+        def give_up(_: Deferred[bytes] | None, expired_s: float | None = None) -> None:
             call.on_reply = lambda *reply: None
             call.cancel()
             self.is_doubted |= self._reads == reads
+            if expired_s is not None:
+                reply.errback(RPCError(Code.DEADLINE_EXCEEDED, f"{NO_REPLY} {round(expired_s, 1):g} s"))
+            elif timer is not None:
+                timer.cancel()
 
-        reads = self._reads
+        reads, timer, sent_s = self._reads, None, None
         reply: Deferred[bytes] = Deferred(give_up)
-        # In whole milliseconds, most calls have the same headers, which both sides then find in their caches.
-        sent_s = None if timeout_s is None else ceil(timeout_s * 1000) / 1000
+        if timeout_s is not None:
+            timer = self._reactor.callLater(timeout_s, give_up, None, timeout_s)  # addTimeout() costs twice as much.
+            # In whole milliseconds, most calls have the same headers, which both sides then find in their caches.
+            sent_s = ceil(timeout_s * 1000) / 1000
         call = self._grpc.call(path, message, on_reply, metadata, sent_s, limits)
-        return reply if timeout_s is None else reply.addTimeout(timeout_s, self._reactor, _deadline_exceeded)
+        self._unsent_calls += 1
+        if self._unsent_calls >= _CALLS_PER_WRITE:
+            self.flush()
+        return reply
 
     def open_stream(
         self,
@@ -253,6 +267,7 @@ class GrpcClient(protocol.Protocol):
         """Write pending output, unless the transport's buffer is full."""
         if self._blocked or self.is_lost or self.transport is None:
             return
+        self._unsent_calls = 0
         output = self._grpc.take_output()
         if output:
             self.transport.write(output)
@@ -311,7 +326,3 @@ def connect(
         dialled = context.secure(dialled, endpoint.host)
     connecting = open_connection(client, reactor, dialled, wrap, timeout_s)
     return Deferred.fromCoroutine(connecting).addCallback(lambda _: client)
-
-
-def _deadline_exceeded(_: object, timeout_s: float) -> bytes:
-    raise RPCError(Code.DEADLINE_EXCEEDED, f"{NO_REPLY} {round(timeout_s, 1):g} s")

@@ -15,6 +15,7 @@ from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import Code, EmptyKeyError, RPCError
 from twistedkv.pb import rpc_pb2
 from twistedkv.pb.methods import OPEN, Method, StreamingKind
+from twistedkv.protocols.grpc.client import MessageLimits
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.port import HTTPPort
@@ -127,15 +128,37 @@ class ClientTests(SynchronousTestCase):
         self.successResultOf(client.when_lost())
 
     def test_calls_of_one_turn_leave_together(self) -> None:
-        """All calls made in one reactor turn are sent in one write."""
+        """The calls of one reactor turn are sent as soon as there are 16, and the rest at the end of the turn."""
         client, wire = self.plain()
         before = wire.client.sends
         replies = [client.unary(ECHO, b"%d" % number) for number in range(20)]
-        self.assertEqual(wire.client.sends, before)
-        self.reactor.advance(0)
         self.assertEqual(wire.client.sends, before + 1)
+        self.reactor.advance(0)
+        self.assertEqual(wire.client.sends, before + 2)
         wire.pump()
         self.assertEqual([self.successResultOf(reply) for reply in replies], [b"%d" % number for number in range(20)])
+
+    def test_calls_from_callbacks(self) -> None:
+        """Calls that are made, and sent, while responses are being read get their own responses."""
+        client, wire = self.plain()
+        messages = [b"%d" % number for number in range(50)]
+        replies = [client.unary(ECHO, message) for message in messages]
+        for reply in replies * 3:
+            reply.addCallback(lambda message: client.unary(ECHO, message + b"+"))
+        wire.pump()
+        self.assertEqual([self.successResultOf(reply) for reply in replies], [each + b"+++" for each in messages])
+
+    def test_ended_calls_leave_no_timers(self) -> None:
+        """A call's timer ends with its response, its error or its cancellation, and also if it is never sent."""
+        client, wire = self.plain()
+        replies = [client.unary(path, b"", 77) for path in (ECHO, FAIL, WAIT)]
+        replies.append(client.unary(ECHO, b"large", 77, limits=MessageLimits(request_bytes=1)))
+        timers = [call for call in self.reactor.getDelayedCalls() if call.getTime() == 77]
+        self.assertEqual(len(timers), 3)
+        wire.pump()
+        for reply in replies:
+            reply.addErrback(lambda _: None).cancel()
+        self.assertEqual([timer for timer in timers if timer.active()], [])
 
     def test_stream(self) -> None:
         """A stream has messages in both directions and ends with a status."""
