@@ -20,8 +20,7 @@ def run(arguments: Sequence[str] | None = None) -> None:
     options.parseOptions(sys.argv[1:] if arguments is None else arguments)
     gc.disable()  # Nothing that is loaded at startup becomes garbage. process/service.py enables the collector again.
     # These imports are deferred, so that --help is fast.
-    from twisted.application.app import startApplication
-    from twisted.application.service import Application
+    from twisted.application.service import Application, IService
     from twisted.internet import reactor  # noqa: TID251 - the process is ours
     from twisted.logger import ILogObserver, globalLogBeginner
 
@@ -31,7 +30,9 @@ def run(arguments: Sequence[str] | None = None) -> None:
     application = Application("twistedkv")
     make_service(options.config, reactor, log_of_command(options.config)).setServiceParent(application)
     globalLogBeginner.beginLoggingTo([application.getComponent(ILogObserver)], redirectStandardIO=False)
-    startApplication(application, False)
+    # twisted.application.app.startApplication does the same, but its module imports the debugger.
+    IService(application).startService()
+    reactor.addSystemEventTrigger("before", "shutdown", IService(application).stopService)
     reactor.run()
 
 
