@@ -21,8 +21,15 @@ _key, _end, _start, _stop = (bindparam(name, type_=LargeBinary) for name in ("ke
 _between: Final = _row.revision.between(_first, _last)
 _earlier_row: Final = select(_row.revision).where(_between).order_by(_row.revision.desc()).limit(1).offset(_limit)
 (_next_revision,) = select(_row.revision).where(_between).order_by(_row.revision).limit(_limit).subquery().c
-_begins_main: Final = case((_next_revision % constant(pack(1)) == constant(0), constant(1)))
-_window: Final = select(func.count(), func.max(_next_revision), func.count(_begins_main))
+_begins_main: Final = _next_revision % constant(pack(1)) == constant(0)
+_predecessor: Final = select(constant(1)).where(_row.revision == _next_revision - constant(1)).scalar_subquery()
+# Of the next rows: their number, the last one, those that begin a transaction, and those that continue one.
+_window: Final = select(
+    func.count(),
+    func.max(_next_revision),
+    func.count(case((_begins_main, constant(1)))),
+    func.count(case((~_begins_main, _predecessor))),
+)
 
 
 class RangeChanges:
@@ -38,14 +45,14 @@ class RangeChanges:
         """Let the database compare the keys of the next rows, and confirm the result with ``key_revisions``.
 
         No checksum covers a row that is not read. With only one of the tables, a watch would miss an event because of a
-        lost row or a corrupt key. If the tables differ, or a revision is missing, the caller reads and verifies
-        all rows.
+        lost row or a corrupt key. If the tables differ, or a row is missing, the caller reads and verifies all rows.
         """
         queries, bounds = self._for_range(key, end)
         window = {"first": first, "last": last, "limit": limit * WINDOW_FACTOR}
-        examined, reached, mains = connection.execute(_window, window).one()
+        examined, reached, mains, continuing = connection.execute(_window, window).one()
         last = reached if examined == window["limit"] else last
-        if mains != main_of(last) - max(main_of(first - 1), 1):  # Revision 1 has no rows.
+        # Revision 1 has no rows.
+        if mains != main_of(last) - max(main_of(first - 1), 1) or mains + continuing != examined:
             return None
         rows = self._dialect.rows(connection, queries.next, {**bounds, "first": first, "last": last, "limit": limit})
         found = [revision for (revision,) in rows]
