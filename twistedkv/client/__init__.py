@@ -1,8 +1,6 @@
 """The client library: :class:`Client` for programs, and the modules that it and ``twistedkvctl`` are built on."""
 
-import gc as _gc  # The aliases begin with an underscore, so that editors do not suggest them.
-import sys as _sys
-import typing as _typing
+import typing as _typing  # The aliases begin with an underscore, so that editors do not suggest them.
 from importlib import import_module as _import_module
 
 if _typing.TYPE_CHECKING:  # The "as" tells type checkers that a name is public.
@@ -116,24 +114,8 @@ def __getattr__(name: str) -> object:
     """Import a public name when it is first used: ``twistedkvctl`` starts faster without them."""
     for module, names in _MODULES.items():
         if name in names:
-            return getattr(_load(f"twistedkv.{module}"), name)
+            return getattr(_import_module(f"twistedkv.{module}"), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-
-
-def _load(module: str) -> object:
-    """Import a module while the garbage collector is paused. It would take a seventh of the time, and find little."""
-    if module in _sys.modules or not _gc.isenabled():
-        return _import_module(module)
-    _gc.disable()
-    try:
-        return _import_module(module)
-    finally:
-        # This moves all objects to the oldest generation, without the scan that would follow otherwise. It would also
-        # release objects that the program has frozen.
-        if not _gc.get_freeze_count():
-            _gc.freeze()
-            _gc.unfreeze()
-        _gc.enable()
 
 
 def __dir__() -> list[str]:

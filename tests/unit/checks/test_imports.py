@@ -1,4 +1,4 @@
-"""What a member and the client library import at their start."""
+"""The modules that a member imports at its start."""
 
 import os
 import subprocess
@@ -16,17 +16,6 @@ open_backend("sqlite:///unused")
 print(*sys.modules)
 """
 
-# Prints the number of collections during the import of the client, and the state of the collector after it.
-_COLLECTOR = """
-import gc, twistedkv.client
-gc.collect()
-{setup}
-frozen, collections = gc.get_freeze_count(), []
-gc.callbacks.append(lambda *_: collections.append(None))
-twistedkv.client.BlockingClient
-print(len(collections) < 10, gc.isenabled(), gc.get_freeze_count() > 0, gc.get_freeze_count() <= frozen)
-"""
-
 # Each takes from 15 to 60 ms of CPU, with what it imports itself, and few members ever need it.
 _LATER = {
     "sqlalchemy.dialects.postgresql": "for --storage=postgresql:…",
@@ -39,13 +28,6 @@ _LATER = {
 
 
 class ImportTests(SynchronousTestCase):
-    def test_client_leaves_the_collector_as_it_was(self) -> None:
-        """The garbage collector pauses while the client is imported, and keeps the settings of the program."""
-        for setup, state in (("", "True False"), ("gc.disable()", "False False"), ("gc.freeze()", "True True")):
-            command = [sys.executable, "-c", _COLLECTOR.format(setup=setup)]
-            printed = subprocess.check_output(command, cwd=ROOT, text=True, timeout=60)
-            self.assertEqual(printed.strip(), f"True {state} True", setup)
-
     def test_start_imports_no_more_than_it_needs(self) -> None:
         """An embedded member on SQLite starts without the modules that only some members or some requests need."""
         done = subprocess.run(
