@@ -32,9 +32,6 @@ class Transaction(NamedTuple):
     success: Sequence[Operation]
     failure: Sequence[Operation]
     has_revision: bool  # Whether any range, at any depth, reads at a given revision.
-    # The keys of ``success`` if it consists of valid puts of different keys, without ``prev_kv`` and ``ignore_*``;
-    # otherwise empty. Most transactions that write are of this kind, and their puts need no further checks.
-    plain_keys: list[bytes]
 
     @classmethod
     def of(cls, request: TxnRequest) -> Transaction:
@@ -58,20 +55,11 @@ class Transaction(NamedTuple):
                     has_revision = has_revision or inner.has_revision
                 else:
                     operations.append(None)
-        return cls(request.compare[:], success, failure, has_revision, _plain_keys(success))
+        return cls(request.compare[:], success, failure, has_revision)
 
 
 type Operation = PutRequest | RangeRequest | DeleteRangeRequest | Transaction | None
 """An operation of a transaction; None if the request does not say which one."""
-
-
-def _plain_keys(operations: Sequence[Operation]) -> list[bytes]:
-    keys: list[bytes] = []
-    for operation in operations:
-        if type(operation) is not PutRequest or operation.prev_kv or operation.ignore_value or operation.ignore_lease:
-            return []
-        keys.append(operation.key)
-    return keys if all(keys) and len(set(keys)) == len(keys) else []
 
 
 def check_range(request: RangeRequest) -> None:
@@ -139,20 +127,20 @@ def check_txn(txn: Transaction, max_ops: int) -> None:
         KVError: the same errors as etcd's ``checkTxnRequest`` and ``checkIntervals``.
     """
     _check_operations(txn, max_ops)
-    for operations in (txn.failure,) if txn.plain_keys else (txn.success, txn.failure):
+    for operations in (txn.success, txn.failure):
         if len(operations) > 1 or (operations and type(operations[0]) is Transaction):
             _puts_and_deletes(operations)
 
 
 def _check_operations(txn: Transaction, max_ops: int) -> None:
-    compares, success, failure, _, plain_keys = txn
+    compares, success, failure, _ = txn
     longest = max(len(compares), len(success), len(failure))
     if longest > max_ops:
         raise errors.TooManyOpsError
     for compare in compares:
         if not compare.key:
             raise errors.EmptyKeyError
-    for operation in failure if plain_keys else chain(success, failure):
+    for operation in chain(success, failure):
         if type(operation) is PutRequest:
             check_put(operation)
         elif type(operation) is RangeRequest:
@@ -176,14 +164,18 @@ def _puts_and_deletes(operations: Sequence[Operation]) -> tuple[set[bytes], KeyS
     """
     puts: set[bytes] = set()
     deletes = KeySet()
+    keys: list[bytes] = []  # The keys of the branch's own puts.
+    inner: list[Transaction] = []
     for operation in operations:
-        if isinstance(operation, DeleteRangeRequest):
+        if type(operation) is PutRequest:
+            keys.append(operation.key)
+        elif type(operation) is DeleteRangeRequest:
             deletes.add(operation.key, operation.range_end or operation.key + b"\0")
-    for operation in operations:
-        if not isinstance(operation, Transaction):
-            continue
-        then_puts, then_deletes = _puts_and_deletes(operation.success)
-        else_puts, else_deletes = _puts_and_deletes(operation.failure)
+        elif type(operation) is Transaction:
+            inner.append(operation)
+    for txn in inner:
+        then_puts, then_deletes = _puts_and_deletes(txn.success)
+        else_puts, else_deletes = _puts_and_deletes(txn.failure)
         for key in then_puts:
             if key in puts or deletes.covers(key, b""):
                 raise errors.DuplicateKeyError
@@ -193,12 +185,11 @@ def _puts_and_deletes(operations: Sequence[Operation]) -> tuple[set[bytes], KeyS
         puts |= then_puts | else_puts
         deletes.update(then_deletes)
         deletes.update(else_deletes)
-    for operation in operations:
-        if isinstance(operation, PutRequest):
-            key = operation.key
-            if key in puts or deletes.covers(key, b""):
-                raise errors.DuplicateKeyError
-            puts.add(key)
+    count = len(puts) + len(keys)
+    puts.update(keys)
+    has_deletes = deletes.overlaps(b"", None)
+    if len(puts) < count or (has_deletes and any(deletes.covers(key, b"") for key in keys)):
+        raise errors.DuplicateKeyError
     return puts, deletes
 
 

@@ -12,7 +12,7 @@ from itertools import chain, compress, repeat
 from typing import Any, Final
 
 from twistedkv.errors import CompactedError, FutureRevisionError, KeyNotFoundError, TooManyOpsError
-from twistedkv.pb.encode import SUCCEEDED, one_pair_body, revision_header, txn_put
+from twistedkv.pb.encode import one_pair_body, revision_header, txn_put
 from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest
 from twistedkv.scheduling.slices import Steps
 from twistedkv.state.keyset import KeySet
@@ -153,8 +153,6 @@ class RequestExecutor:
         path: list[bool] = []
         operations: list[Operation] = []
         yield from self._choose(txn, path, operations)
-        if txn.plain_keys and path[0]:
-            return self._plain_txn(txn.plain_keys, operations)  # type: ignore[arg-type]
         deletes, keeping = self._check(operations, txn.has_revision)
         completed = {}
         for put in keeping:
@@ -315,25 +313,11 @@ class RequestExecutor:
         body = self._put(request)
         return ApplyResult(self.store.end(), body)
 
-    def _plain_txn(self, keys: list[bytes], puts: list[PutRequest]) -> ApplyResult:
-        """Execute the puts of :attr:`Transaction.plain_keys`, which all have the same response."""
-        leases = [put.lease for put in puts]
-        for lease in filter(None, leases):
-            self.lessor.check(lease)
-        response = txn_put(self.store.begin())
-        for at, put in enumerate(puts):
-            self._set(keys[at], put.value, leases[at])
-        self.counts.txns += 1
-        return ApplyResult(self.store.end(), SUCCEEDED + response * len(puts))
-
     def _put(self, request: PutRequest) -> Body:
-        key = request.key
-        body = put_body(self.store.index.span(key, b""), self.store.slice) if request.prev_kv else b""
-        self._set(key, request.value, request.lease)
-        return body
-
-    def _set(self, key: bytes, value: bytes, lease: int) -> None:
-        old_lease = self.store.put(key, value, lease)
+        store = self.store
+        key, value, lease = request.key, request.value, request.lease
+        body = put_body(store.index.span(key, b""), store.slice) if request.prev_kv else b""
+        old_lease = store.put(key, value, lease)
         self.counts.puts += 1
         self.counts.put_bytes += len(key) + len(value)
         if old_lease != lease:
@@ -341,6 +325,7 @@ class RequestExecutor:
                 self.lessor.detach(old_lease, key)
             if lease:
                 self.lessor.attach(lease, key)
+        return body
 
     def _delete(self, request: DeleteRangeRequest) -> Body:
         self.counts.deletes += 1
@@ -370,22 +355,22 @@ class RequestExecutor:
         succeeded = next(path)
         responses: list[Body] = []
         store = self.store
+        put_response = txn_put(store.revision + 1)
         for operation in txn.success if succeeded else txn.failure:
-            match operation:
-                case PutRequest():
-                    body = self._put(completed.get(operation.key, operation) if completed else operation)
-                    if not body:
-                        responses.append(txn_put(store.revision + 1))
-                        continue
-                    tag = b"\x12"
-                case RangeRequest():
-                    tag, body = b"\n", self._range(operation)
-                case DeleteRangeRequest():
-                    tag, body = b"\x1a", self._delete(operation)
-                case _:
-                    if operation is not None:
-                        responses.append(txn_response(b"\x22", b"\n\x00", self._run(operation, path, completed)))
+            if type(operation) is PutRequest:
+                body = self._put(completed.get(operation.key, operation) if completed else operation)
+                if not body:
+                    responses.append(put_response)
                     continue
+                tag = b"\x12"
+            elif type(operation) is RangeRequest:
+                tag, body = b"\n", self._range(operation)
+            elif type(operation) is DeleteRangeRequest:
+                tag, body = b"\x1a", self._delete(operation)
+            else:
+                if type(operation) is Transaction:
+                    responses.append(txn_response(b"\x22", b"\n\x00", self._run(operation, path, completed)))
+                continue
             responses.append(txn_response(tag, revision_header(store.revision + store.changed), body))
         return txn_body(succeeded, responses)
 

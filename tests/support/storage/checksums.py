@@ -77,6 +77,16 @@ class ChecksumCases(OnDatabase):
                 with self.subTest(statement=statement):
                     self.assertIsNone(self.search_after(statement))
 
+    def test_next_changes_within_a_transaction(self) -> None:
+        """A search is also declined if both tables have lost a row in the middle of a transaction."""
+        backend = self.open_backend()
+        backend.replace([Batch([put(2, key, sub=sub) for sub, key in enumerate((b"x", b"a", b"y"))])])
+        self.assertEqual(backend.next_changes(b"a", b"b", pack(2), pack(2, 9), 10), ([pack(2, 1)], pack(2, 9)))
+        backend.close()
+        for table in ("revisions", "key_revisions"):
+            self.execute(f"DELETE FROM {table} WHERE revision = {pack(2, 1)}")
+        self.assertIsNone(self.open_backend().next_changes(b"a", b"b", pack(2), pack(2, 9), 10))
+
     def search_after(self, *statements: str) -> FoundRevisions | None:
         with closing(self.changed(*statements)) as backend:
             return backend.next_changes(b"a", b"b", pack(2), pack(6), 10)

@@ -4,13 +4,11 @@ Random requests against a model are in ``tests/unit/storage/mvcc/test_store.py``
 of etcd was observed on 3.5.1.
 """
 
-from random import Random
-
 from twisted.trial.unittest import SynchronousTestCase
 
 import twistedkv.state.txn as txn_module
 from tests.support.storage.steps import answered
-from tests.unit.storage.world import LEASES, World
+from tests.unit.storage.world import World
 from twistedkv.errors import (
     CompactedError,
     DuplicateKeyError,
@@ -443,39 +441,6 @@ class TxnTests(ExecutorCase):
         """An empty operation, which the checks would refuse, does nothing and has no response."""
         response = self.run_txn(txn(RequestOp(), put(b"x")))
         self.assertEqual([each.WhichOneof("response") for each in response.responses], ["response_put"])
-
-
-class PlainPutsTests(SynchronousTestCase):
-    """Transactions that only put take a shorter path."""
-
-    def outcome(self, world: World, request: Transaction) -> object:
-        """The response or the error, and all state that a transaction changes."""
-        try:
-            check_txn(request, MAX_OPS)
-            result = answered(world.executor.txn(request), world.store, world.backend)
-        except KVError as error:
-            result = type(error)
-        world.flush()
-        keys = [set(world.lessor.get(each).keys) for each in LEASES]
-        return result, keys, world.executor.counts, world.backend.scan(0, 1 << 62, 10_000)
-
-    def test_same_as_general_path(self) -> None:
-        """Random transactions, valid or not, have the same outcome on both paths."""
-        dice, short, general, taken = Random(0), World(), World(), 0
-
-        def some_put() -> RequestOp:
-            fields = {name: dice.random() < 0.03 for name in ("prev_kv", "ignore_value", "ignore_lease")}
-            key = b"" if dice.random() < 0.02 else b"%d" % dice.randrange(30)
-            lease = 99 if dice.random() < 0.03 else dice.choice((0, 0, *LEASES))
-            return put(key, dice.randbytes(dice.randrange(3)), lease=lease, **fields)
-
-        for _ in range(300):
-            compare = Compare(key=b"1", target=Compare.VERSION, result=Compare.GREATER, version=dice.randrange(-9, 9))
-            success, failure = ([some_put() for _ in range(dice.randrange(most))] for most in (6, 3))
-            request = txn(*success, orelse=tuple(failure), when=(compare,))
-            taken += bool(request.plain_keys)
-            self.assertEqual(self.outcome(short, request), self.outcome(general, request._replace(plain_keys=[])))
-        self.assertTrue(100 < taken < 250, taken)
 
 
 class SliceTests(SynchronousTestCase):

@@ -306,10 +306,11 @@ def _estimated_bytes(index: KeyIndex, request: Operation) -> int:
 
 def _response_bytes(index: KeyIndex, request: Operation) -> int:
     """The approximate size of the pairs that a write may return. It is not exact above ``_LARGE_RESPONSE_BYTES``."""
-    if isinstance(request, Transaction):
-        success_bytes = 0 if request.plain_keys else _branch_bytes(index, request.success)
-        return max(success_bytes, _branch_bytes(index, request.failure))
-    if isinstance(request, RangeRequest) and not request.count_only:
+    if type(request) is PutRequest and not request.prev_kv:
+        return 0
+    if type(request) is Transaction:
+        return max(_branch_bytes(index, request.success), _branch_bytes(index, request.failure))
+    if type(request) is RangeRequest and not request.count_only:
         size = index.estimate_size(request.key, request.range_end, max(request.limit, 0))
         size_bytes = size.key_bytes + (0 if request.keys_only else size.value_bytes)
         return max(size_bytes, _OLD_RANGE_BYTES) if request.revision > 0 else size_bytes
