@@ -146,13 +146,14 @@ class GrpcClient(protocol.Protocol):
             elif timer is not None:
                 timer.cancel()
 
-        reads, timer, sent_s = self._reads, None, None
+        reads = self._reads
         reply: Deferred[bytes] = Deferred(give_up)
-        if timeout_s is not None:
-            timer = self._reactor.callLater(timeout_s, give_up, None, timeout_s)  # addTimeout() costs twice as much.
-            # In whole milliseconds, most calls have the same headers, which both sides then find in their caches.
-            sent_s = ceil(timeout_s * 1000) / 1000
+        # In whole milliseconds, most calls have the same headers, which both sides then find in their caches.
+        sent_s = None if timeout_s is None else ceil(timeout_s * 1000) / 1000
+        timer = None  # The call may fail at once.
         call = self._grpc.call(path, message, on_reply, metadata, sent_s, limits)
+        if timeout_s is not None and not reply.called:  # addTimeout() costs twice as much.
+            timer = self._reactor.callLater(timeout_s, give_up, None, timeout_s)
         self._unsent_calls += 1
         if self._unsent_calls >= _CALLS_PER_WRITE:
             self.flush()

@@ -51,7 +51,7 @@ class SearchTests(SynchronousTestCase):
             self.patch(history, "BATCH_BYTES", random.choice([2_000, 1 << 20]))
             self.patch(history, "SPARSE_FACTOR", random.choice([0, 0, 2]))
             self.patch(history, "_SEARCH_BYTES", random.choice([0, 500]))
-            self.patch(changes, "COUNTED_ENTRIES", random.choice([20, 1_000, 1_000]))
+            self.patch(changes, "MIN_ENTRIES", random.choice([20, 1_000, 1_000]))
             requests = [
                 create(
                     key,
@@ -82,6 +82,19 @@ class SearchTests(SynchronousTestCase):
         self.patch(history, "scan_page", counted)
         (events,) = self.replay(world, [create(start_revision=1)])
         self.assertEqual(([event.kv.mod_revision for event in events], len(pages)), ([702], 1))
+
+    def test_a_large_range_is_not_searched_in_few_rows(self) -> None:
+        """Counting the entries of the range would take longer than reading the rows."""
+        self.patch(changes, "MIN_ENTRIES", 1)
+        world = WatchWorld(backend=sqlite_at(self.mktemp()))
+        self.addCleanup(world.backend.close)
+        world.write(*((b"a%d" % number, b"") for number in range(20)))
+        for _ in range(10):
+            world.write((b"busy", b""))
+        world.flush()
+        backend: Any = world.backend
+        self.assertEqual(backend.next_changes(b"a", b"b", pack(3), pack(12), 5), ([], pack(12)))
+        self.assertIsNone(backend.next_changes(b"a", b"b", pack(11), pack(12), 5))
 
     def test_latest_changes(self) -> None:
         """The queries for the latest changes find the same rows as the default, which reads all rows."""

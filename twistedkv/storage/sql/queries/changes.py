@@ -13,7 +13,9 @@ from twistedkv.storage.sql.schema import key_revisions, revisions
 
 WINDOW_ROWS = 10_000  # One query compares the keys of this many rows.
 WINDOW_FACTOR = 30  # A forward search examines this many rows for each one that it may return.
-COUNTED_ENTRIES = 150_000  # A forward search gives up on a range with this many entries, which take 10 ms to count.
+# It gives up on a range with this many entries for each examined row, because counting them costs more than it saves.
+ENTRIES_PER_ROW = 3
+MIN_ENTRIES = 1_000  # It counts this many in any case.
 
 _row, _entry = revisions.c, key_revisions.c
 _first, _last, _limit = (bindparam(name, type_=BigInteger) for name in ("first", "last", "limit"))
@@ -57,29 +59,21 @@ class RangeChanges:
         rows = self._dialect.rows(connection, queries.next, {**bounds, "first": first, "last": last, "limit": limit})
         found = [revision for (revision,) in rows]
         last = found[-1] if len(found) == limit else last
-        bounds |= {"first": first, "last": last, "limit": COUNTED_ENTRIES}
+        most = max(ENTRIES_PER_ROW * examined, MIN_ENTRIES)
+        bounds |= {"first": first, "last": last, "limit": most}
         entries, expected = connection.execute(queries.counts, bounds).one()
-        return FoundRevisions(found, last) if entries < COUNTED_ENTRIES and expected == len(found) else None
+        return FoundRevisions(found, last) if entries < most and expected == len(found) else None
 
     def latest(
         self, connection: Connection, key: bytes, end: bytes, first: int, last: int, limit: int
     ) -> list[ChangeRow]:
-        """Look among the newest rows, and then among the rows before the range's next entry.
-
-        If those do not fill the page, the keys change rarely, so they have few entries, which are then sorted.
-        """
+        """Look among the newest rows. If they do not fill the page, sort the range's entries, which are usually few."""
         queries, bounds = self._for_range(key, end)
-        found: list[ChangeRow] = []
         bounds["first"] = first
-        for is_second in (False, True):
-            if is_second:
-                last = connection.scalar(queries.newest_entry, {**bounds, "last": last}) or first - 1
-            floor = connection.scalar(_earlier_row, {"first": first, "last": last, "limit": WINDOW_ROWS}) or first
-            window = {**bounds, "first": floor, "last": last, "limit": limit - len(found)}
-            found += map(ChangeRow._make, connection.execute(queries.latest, window))
-            last = floor - 1
-            if last < first or len(found) == limit:
-                return found
+        floor = connection.scalar(_earlier_row, {"first": first, "last": last, "limit": WINDOW_ROWS}) or first
+        window = {**bounds, "first": floor, "last": last, "limit": limit}
+        found = list(map(ChangeRow._make, connection.execute(queries.latest, window)))
+        last = floor - 1
         while last >= first and (missing := limit - len(found)):
             wanted = connection.scalars(queries.latest_entries, {**bounds, "last": last, "limit": missing}).all()
             rows = connection.execute(queries.rows.where(_row.revision.in_(wanted)), bounds) if wanted else ()
@@ -107,5 +101,4 @@ class _Queries:
         (revision,) = entries.order_by(head).limit(_limit).subquery().c
         self.counts = select(func.count(), func.count(case((revision.between(_first, _last), constant(1)))))
         entries = entries.where(_entry.revision.between(_first, _last))
-        self.newest_entry = entries.with_only_columns(func.max(_entry.revision))
         self.latest_entries = entries.order_by(_entry.revision.desc()).limit(_limit)
