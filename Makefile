@@ -271,6 +271,9 @@ bench-blocking: .venv/.dev consul
 bench-clients: .venv/.dev
 	$(PY) -m bench.clients
 
+bench-interfaces: .venv/.dev etcd consul
+	$(PY) -m bench.interfaces
+
 bench-polls: .venv/.dev
 	$(PY) -m bench.polls
 

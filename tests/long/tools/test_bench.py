@@ -61,6 +61,15 @@ class PollsTests(SynchronousTestCase):
             self.assertGreater(cost.poll_bytes, 1000, row.name)
 
 
+class InterfacesTests(SynchronousTestCase):
+    def test_small_run_gives_the_expected_answers(self) -> None:
+        """Each interface and its peer give the expected answers. Only the locks have no row for the larger input."""
+        command = [sys.executable, "-m", "bench.interfaces", "--size=0.005", "--rounds=1"]
+        done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertEqual([done.stdout.count(f" | {keys} | ") for keys in (10, 100)], [48, 41])
+
+
 class LargeTests(SynchronousTestCase):
     def test_small_run_gives_the_expected_answers(self) -> None:
         """Both servers give the expected answers, also in rows whose predecessors are left out."""
