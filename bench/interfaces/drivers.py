@@ -5,7 +5,7 @@ import json
 import subprocess
 import sys
 from base64 import b64decode, b64encode
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPResponse
@@ -62,6 +62,14 @@ def from_objects(pairs: Iterable[Any]) -> Pairs:
     return [(pair.key.decode(), pair.value.decode()) for pair in pairs]
 
 
+def lines_of(stream: HTTPResponse) -> Iterator[bytes]:
+    """Iterating over a chunked response would cost the client more than the server's work."""
+    rest = b""
+    while data := stream.read1(1 << 20):
+        *lines, rest = (rest + data).split(b"\n") if b"\n" in data else [rest + data]
+        yield from lines
+
+
 class Driver:
     """A client of a server. ``pids`` are the processes that answer it."""
 
@@ -113,8 +121,8 @@ class Rest(Driver):
 
     def replay(self, folder: Folder) -> Pairs:
         target = f"/kv/{folder.prefix}?rev={folder.first_revision - 1}"
-        with closing(self.http), self.send("GET", target, Accept="text/event-stream") as lines:
-            events = (json.loads(line[5:]) for line in lines if line.startswith(b'data: {"key"'))
+        with closing(self.http), self.send("GET", target, Accept="text/event-stream") as stream:
+            events = (json.loads(line[5:]) for line in lines_of(stream) if line.startswith(b'data: {"key"'))
             return [(event["key"], event["value"]) for event in islice(events, len(folder.pairs + folder.changes))]
 
     def delete(self, folder: Folder) -> int:
@@ -142,8 +150,8 @@ class Gateway(Driver):
 
     def replay(self, folder: Folder) -> Pairs:
         body = {"create_request": self._range(folder) | {"start_revision": folder.first_revision}}
-        with closing(self.http), self.send("POST", "/v3/watch", body) as lines:
-            events = chain.from_iterable(json.loads(line)["result"].get("events", ()) for line in lines)
+        with closing(self.http), self.send("POST", "/v3/watch", body) as stream:
+            events = chain.from_iterable(json.loads(line)["result"].get("events", ()) for line in lines_of(stream))
             return from_json(event["kv"] for event in islice(events, len(folder.pairs + folder.changes)))
 
     def delete(self, folder: Folder) -> int:
