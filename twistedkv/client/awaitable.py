@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import sys
+from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Container, Coroutine, Generator
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -205,11 +206,17 @@ class Iteration[T]:
     Args:
         take_back: see :class:`AwaitableDeferred`.
         channel: the channel that the generator uses.
+        ready: the values that the generator would yield next without waiting. They are taken without resuming it.
     """
 
     def __init__(
-        self, generator: AsyncGenerator[T], take_back: Callable[[T], object] | None = None, channel: object = None
+        self,
+        generator: AsyncGenerator[T],
+        take_back: Callable[[T], object] | None = None,
+        channel: object = None,
+        ready: deque[T] | None = None,
     ) -> None:
+        self.ready = ready
         self._generator = generator
         self._channel = channel
         self._take_back = take_back
@@ -219,7 +226,11 @@ class Iteration[T]:
 
     @coroutine_function
     def __anext__(self) -> AwaitableDeferred[T]:
-        step = self._step()
+        if self.ready:
+            step: AwaitableDeferred[T] = AwaitableDeferred()
+            step.callback(self.ready.popleft())
+        else:
+            step = self._step()
         step.take_back = self._take_back
         return step
 

@@ -159,7 +159,10 @@ class LoopThread:
         """Yield what ``steps`` yields in this thread."""
         with suppress(StopAsyncIteration):
             while True:
+                # The first step always runs in this thread, after an interrupted step has given its value back.
                 yield self.run(steps.__anext__)
+                while steps.ready and not self.is_inherited:  # Changing threads costs far more than a value.
+                    yield steps.ready.popleft()
 
     def _call[T](self, begin: Callable[[], Deferred[T]], timeout_s: float) -> T:
         call = _Call(begin, self._pending)

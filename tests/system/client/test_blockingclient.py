@@ -226,6 +226,14 @@ class BlockingClientTests(ServerCase):
         assert found is not None
         self.assertEqual(found.value, b"40")
 
+    def test_watch_yields_changes_that_arrive_together(self) -> None:
+        """They come in order and only once, and are followed by later ones."""
+        keys = [b"c/%d" % number for number in range(50, 0, -1)]
+        with self.kv.watch(prefix="c/") as changes:
+            for part in (keys[:30], keys[30:31], keys[31:]):
+                self.kv.txn(then=[Key(key).put("") for key in part])
+                self.assertEqual([next(changes).key for _ in part], part)
+
     def test_watch(self) -> None:
         """A watch is an iterator that another thread can end."""
         seen: SimpleQueue[Change | None] = SimpleQueue()

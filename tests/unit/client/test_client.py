@@ -1,5 +1,6 @@
 """The public client."""
 
+from random import Random
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -134,6 +135,22 @@ class ClientTests(MemoryClusterCase):
 
         self.assertEqual(self.run_now(read()), [b"1", b"2"])
         self.assertEqual(self.watches(), 0)
+
+    def test_abandoned_steps_lose_no_change(self) -> None:
+        """Changes keep their order, whether they arrive alone or together, and whichever steps are abandoned."""
+        random, expected, seen = Random(0), [], []
+        changes = self.run_now(self.kv.watch(prefix="k").__aenter__())
+        for _ in range(30):
+            keys = [b"k%d" % number for number in random.sample(range(100), random.randint(1, 5))]
+            self.run_now(self.kv.txn(then=[Key(key).put("") for key in keys]))
+            expected += keys
+            steps = aiter(changes)
+            while len(seen) < len(expected):
+                if random.random() < 0.3:
+                    anext(steps).close()
+                    steps = aiter(changes)
+                seen.append(self.run_now(anext(steps)).key)
+        self.assertEqual(seen, expected)
 
     def test_leaving_the_loop_ends_the_watch(self) -> None:
         """A watch does not outlive its iteration."""

@@ -67,7 +67,7 @@ class Changes:
         self._watcher.cancel()
 
     def __aiter__(self) -> Iteration[Change]:
-        return Iteration(self._iterate(), self._unread.appendleft, self._channel)
+        return Iteration(self._iterate(), self._unread.appendleft, self._channel, ready=self._unread)
 
     async def _iterate(self) -> AsyncGenerator[Change]:
         try:
