@@ -194,9 +194,10 @@ class Etcdctl(Driver):
         return (str(etcd_binary("etcdctl", V3_7)),)
 
     def run(self, *arguments: str, text: str = "") -> str:
-        return subprocess.check_output(
-            (*self.command(), *arguments), env=self.environment, input=text, text=True, timeout=HANG_S
-        )
+        options: Any = {"env": self.environment, "capture_output": True, "text": True, "timeout": HANG_S}
+        done = subprocess.run((*self.command(), *arguments), input=text, check=False, **options)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
 
     def list(self, folder: Folder, revision: int = 0) -> Pairs:
         return list(batched(self.run("get", "--prefix", folder.prefix, f"--rev={revision}").splitlines(), 2))
