@@ -250,8 +250,9 @@ bench-million: .venv/.dev etcd
 bench-ten-million: .venv/.dev
 	$(PY) -m bench.large --rows=ten-million --size=1 --results=build/ten-million.jsonl
 
+BULK_ROWS := load,delete,compaction-deleted,create,update-watched,replay,old-revision,quiet-watch,hash,snapshot,compaction,rewrite,v2-delete,catch-up
 bench-bulk: .venv/.dev etcd
-	$(PY) -m bench.large --rows=snapshot,hash,compaction,delete,v2-delete,catch-up --servers=etcd,sqlite --size=1 --results=build/bulk.jsonl
+	$(PY) -m bench.large --rows=$(BULK_ROWS) --servers=etcd,sqlite --size=1 --results=build/bulk.jsonl
 
 bench-large: .venv/.dev etcd
 	$(PY) -m bench.large
