@@ -28,7 +28,7 @@ from twistedkv.server.core.applyqueue import ApplyQueue
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.sweeper import CompactionSweeper
 from twistedkv.server.persistence.walwriter import WALWriter
-from twistedkv.server.snapshot.load import load_state, open_etcd_file, read_snapshot
+from twistedkv.server.snapshot.load import load_state, read_snapshot
 from twistedkv.server.snapshot.receiver import IncomingSnapshots
 from twistedkv.state.apply import META_INSTALLED, LoadedState
 from twistedkv.storage.backend import Backend, BackendError
@@ -139,9 +139,7 @@ class SnapshotInstaller:
         with read_snapshot(path, snapshot, marks) as batches:
             backend.replace(batches)
         backend.sync()
-        with open_etcd_file(path) as file:
-            # The cache needs the pairs exactly as twistedkv encodes them, which another writer does not promise.
-            return load_state(backend, self.config, source=file.pairs if file.has_checked_rows else None)
+        return load_state(backend, self.config)
 
     async def _pause(self) -> None:
         self._retry = deferLater(self.clock, RETRY_S)

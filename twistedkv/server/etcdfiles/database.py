@@ -9,7 +9,7 @@ We check that pages are inside the file, keys ascend and messages can be decoded
 does not detect corrupt values. Source: etcd ``server/storage/schema``.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain, islice, pairwise, starmap
@@ -268,16 +268,6 @@ class EtcdFile:
             rows = parse_rows(keys, values, before)
             before = rows[-1].revision
             yield from rows
-
-    def pairs(self, revisions: Iterable[int]) -> Iterator[bytes]:
-        """A :data:`~twistedkv.storage.mvcc.loading.PairSource` that yields the pairs as they are in the file."""
-        unread = self.items(KEYS)
-        for revision in revisions:
-            wanted = REVISION.pack(revision >> SUB_BITS, b"_", revision & SUB_MASK)
-            for name, pair in unread:
-                if name == wanted:
-                    yield pair
-                    break
 
     def times(self, last: int) -> Iterator[RevisionTime]:
         """When revisions were reached, ascending; empty if the file does not say it.

@@ -35,7 +35,7 @@ from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import needed_keys
 from twistedkv.storage.encryption.scratch import ScratchFile, open_content
 from twistedkv.storage.mvcc.consistency import check_store
-from twistedkv.storage.mvcc.loading import PairSource, load
+from twistedkv.storage.mvcc.loading import load
 from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
 
 # A standby must take over at once, so it leaves the check of a larger database to the background scan.
@@ -45,14 +45,11 @@ LOADING_BYTES: Final = 4 << 20  # The memory for the next page of keys, or for t
 _log = Logger()
 
 
-def load_state(
-    backend: Backend, config: Config, keys: Store | None = None, source: PairSource | None = None
-) -> LoadedState:
+def load_state(backend: Backend, config: Config, keys: Store | None = None) -> LoadedState:
     """Load the whole state from an open database.
 
     Args:
         keys: the store with the database's keys, if they are loaded already.
-        source: see :func:`~twistedkv.storage.mvcc.loading.load`.
 
     Raises:
         BackendError: the database cannot be read.
@@ -65,7 +62,7 @@ def load_state(
     swept = int(meta.get(META_COMPACTION_DONE, b"0"))  # The rows of an unfinished compaction would be read, too.
     if keys is None or len(keys.index) + keys.revision - swept <= TAKEOVER_CHECK_ROWS:
         Capabilities.of(backend).quick_check()
-    store = keys or load(backend, config.value_cache_bytes, cache_beside=_KeyRoom(config).cache_beside, source=source)
+    store = keys or load(backend, config.value_cache_bytes, cache_beside=_KeyRoom(config).cache_beside)
     check_store(backend, store)
     shortest_s = min_ttl_s(config.election_timeout_ms // config.heartbeat_interval_ms, config.heartbeat_interval_ms)
     lessor = Lessor(shortest_s, load_leases(backend.records(Bucket.LEASES)))

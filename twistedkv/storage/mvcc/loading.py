@@ -2,11 +2,11 @@
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
-from itertools import accumulate, batched, chain, islice
+from collections.abc import Callable, Sequence
+from itertools import accumulate, chain, islice
 from typing import Final
 
+from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import (
     FROM_KEY,
     MAX_MAIN,
@@ -20,27 +20,20 @@ from twistedkv.storage.backend import (
 )
 from twistedkv.storage.mvcc.chunks import INDEXED_KEY_BYTES, REVISION, IndexChunk
 from twistedkv.storage.mvcc.consistency import MixedStateError
-from twistedkv.storage.mvcc.encoding import encode_columns, encode_rows
-from twistedkv.storage.mvcc.fetching import chunks_of
+from twistedkv.storage.mvcc.encoding import encode_rows
+from twistedkv.storage.mvcc.fetching import chunks_of, read_pairs
 from twistedkv.storage.mvcc.fetching import compacted_in as compacted_in
 from twistedkv.storage.mvcc.index import CHUNK_KEYS, KeyIndex
 from twistedkv.storage.mvcc.store import META_REVISION, Store
-from twistedkv.storage.paging import RowColumns, exact_columns_at, last_indexed, rows_page, scan_page
+from twistedkv.storage.paging import exact_columns_at, last_indexed, scan_page
 
 PAGE_CHUNKS: Final = 50  # One query fills this many chunks.
 PAGE_ROWS: Final = 1_000
 _ENCODING_BYTES: Final = 10  # An encoded pair has at least this many bytes besides its key and value.
 
-PairSource = Callable[[Iterable[int]], Iterable[bytes]]
-"""Takes ascending packed revisions, and yields the encoded pair of each. It ends early if a row is missing."""
-
 
 def load(
-    backend: Backend,
-    limit_bytes: int,
-    chunk_keys: int = CHUNK_KEYS,
-    cache_beside: Callable[[int], int] | None = None,
-    source: PairSource | None = None,
+    backend: Backend, limit_bytes: int, chunk_keys: int = CHUNK_KEYS, cache_beside: Callable[[int], int] | None = None
 ) -> Store:
     """Build the store from the live keys in the database, with as many values as the cache takes.
 
@@ -49,7 +42,6 @@ def load(
     Args:
         cache_beside: called with the memory of the keys so far, and returns a new ``limit_bytes``. It may raise an
             error to end the loading.
-        source: has the same pairs as the database, and is faster to read.
 
     Raises:
         BackendError: the database cannot be read.
@@ -64,7 +56,7 @@ def load(
     index, loaded = KeyIndex(limit_bytes, chunk_keys), -1
     if isinstance(backend, PagedBackend):
         loaded = last_indexed(backend)
-        _load_keys_at(backend, loaded, index, cache_beside, source or partial(_stored_pairs, backend))
+        _load_keys_at(backend, loaded, index, cache_beside)
     while loaded < last and (rows := scan_page(backend, loaded + 1, last, PAGE_ROWS).rows):
         replay(index, rows)
         loaded = rows[-1].revision
@@ -86,9 +78,7 @@ def replay(index: KeyIndex, rows: Sequence[RevisionRow]) -> None:
     index.evict()
 
 
-def _load_keys_at(
-    backend: PagedBackend, last: int, index: KeyIndex, cache_beside: Callable[[int], int] | None, source: PairSource
-) -> None:
+def _load_keys_at(backend: PagedBackend, last: int, index: KeyIndex, cache_beside: Callable[[int], int] | None) -> None:
     """Fill an empty index with the keys at a packed revision, without reading their history."""
     size = index.chunk_keys * 3 // 4  # This leaves room for new keys.
     chunks: list[IndexChunk] = []
@@ -104,14 +94,14 @@ def _load_keys_at(
             break
         key = columns.keys[-1] + b"\0"
     totals = accumulate(chunk.size_bytes(0, len(chunk)) + _ENCODING_BYTES * len(chunk) for chunk in chunks)
-    _load_pairs(source, chunks[: bisect_right(list(totals), index.limit_bytes)])
+    _load_pairs(backend, chunks[: bisect_right(list(totals), index.limit_bytes)])
     for chunk in chunks:
         index.append(chunk)
     while index.resident_bytes > index.limit_bytes:
         index.evict()
 
 
-def _load_pairs(source: PairSource, chunks: Sequence[IndexChunk]) -> None:
+def _load_pairs(backend: Backend, chunks: Sequence[IndexChunk]) -> None:
     """Read the values of these chunks in the order of their revisions, in which the database stores them.
 
     In the order of the keys, a database that is larger than its cache would read a page from disk for each value.
@@ -119,22 +109,12 @@ def _load_pairs(source: PairSource, chunks: Sequence[IndexChunk]) -> None:
     revisions = array("q", chain.from_iterable(chunk.column(REVISION) for chunk in chunks))
     positions = array("q", sorted(range(len(revisions)), key=revisions.__getitem__))
     pairs: list[bytes | None] = [None] * len(revisions)
-    for position, pair in zip(positions, source(map(revisions.__getitem__, positions)), strict=False):
-        pairs[position] = pair
-    if pairs and pairs[positions[-1]] is None:
-        raise DamagedError("the database is damaged: the row of a key is missing")
+    for some in in_slices(positions, PAGE_ROWS):
+        found = read_pairs(backend, map(revisions.__getitem__, some))
+        if len(found) < len(some):
+            raise DamagedError("the database is damaged: the row of a key is missing")
+        for position in some:
+            pairs[position] = found[revisions[position]]
     unused = iter(pairs)
     for chunk in chunks:
         chunk.pairs = list(islice(unused, len(chunk)))
-
-
-def _stored_pairs(backend: Backend, revisions: Iterable[int]) -> Iterator[bytes]:
-    """The :data:`PairSource` of a database."""
-    for wanted in batched(revisions, PAGE_ROWS):
-        while wanted:
-            columns = RowColumns.of(rows_page(backend, wanted).rows)
-            found = len(columns.revisions)
-            if not found or tuple(columns.revisions) != wanted[:found]:
-                return
-            yield from encode_columns(columns)
-            wanted = wanted[found:]

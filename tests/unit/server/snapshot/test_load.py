@@ -21,13 +21,13 @@ from twistedkv.server.backup.replay import cluster_of
 from twistedkv.server.etcdfiles import database
 from twistedkv.server.etcdfiles.database import TIMES, EtcdFile, SnapshotCorruptError
 from twistedkv.server.etcdfiles.writer import CopyKind, StateCopy
-from twistedkv.server.snapshot.load import TAKEOVER_CHECK_ROWS, check_snapshot_file, load_state, open_etcd_file
+from twistedkv.server.snapshot.load import TAKEOVER_CHECK_ROWS, check_snapshot_file, load_state
 from twistedkv.state.apply import CLUSTER_VERSION, Applier
 from twistedkv.state.cluster.members import bootstrap_changes
 from twistedkv.state.v2.clusternodes import read_cluster
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX
 from twistedkv.state.v2.text import decode
-from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, Bucket, DamagedError, RevisionTime, pack
+from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, Bucket, RevisionTime, pack
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.mvcc.loading import load
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION
@@ -77,32 +77,6 @@ class RoundTripTests(SynchronousTestCase):
         self.assertEqual([executor.store is applier.store, executor.lessor is applier.lessor], [True, True])
         now = (applier.store, applier.lessor, applier.alarms, applier.membership, applier.v2, applier.v2.hub)
         self.assertTrue(all(one is other for one, other in zip(now, parts, strict=True)))
-
-    def test_values_from_the_file_equal_those_from_the_database(self) -> None:
-        """The cache has the same pairs whether it is filled from the snapshot's file or from the installed rows."""
-        for seed in range(5):
-            leader, follower = Member(0), Member(0)
-            for entry in map(ConfChange.FromString, bootstrap_changes([FIRST, SECOND])):
-                leader.feed(entry)
-            random_log(Random(seed), 60, leader)
-            leader.feed(InternalRaftRequest(put=PutRequest(key=b"last")).SerializeToString())
-            follower.install(self.path, leader.snapshot(self.path)[0])
-            for limit_bytes in (0, 100, 1 << 20):
-                with open_etcd_file(self.path) as file:
-                    stores = [load(follower.backend, limit_bytes, 4, source=source) for source in (None, file.pairs)]
-                plain, fast = ([(chunk.keys, chunk.pairs) for chunk in store.index.chunks] for store in stores)
-                self.assertEqual(fast, plain)
-
-    def test_a_file_that_lacks_a_value_is_refused(self) -> None:
-        """No key gets the value of another row."""
-        member = Member(0)
-        member.feed(ConfChange.FromString(bootstrap_changes([FIRST])[0]))
-        member.feed(InternalRaftRequest(put=PutRequest(key=b"a")).SerializeToString())
-        member.snapshot(self.path)
-        member.feed(InternalRaftRequest(put=PutRequest(key=b"a", value=b"new")).SerializeToString())
-        member.flush()
-        with open_etcd_file(self.path) as file:
-            self.assertRaises(DamagedError, load, member.backend, 1 << 20, source=file.pairs)
 
     def test_an_earlier_state_is_refused(self) -> None:
         """Restoring an older state is refused and changes nothing."""
