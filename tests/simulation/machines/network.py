@@ -154,7 +154,8 @@ class SimulatedNetwork:
 
     def admits(self, sender: int, port: SimulatedTransport) -> bool:
         """Whether ``port`` accepts the history of a sender, which two processes compare until they are connected."""
-        source = self._last_ports[sender]
+        # A forwarded TRANSFER_LEADER has the next leader as its sender, which may never have started.
+        source = self._last_ports.get(sender, port)
         if source is not port and (source, port) not in self._admitted:
             if refusal := port.receiver.admit(sender, source.receiver.histories()):
                 self.observer.history_refused(port.me, refusal)
