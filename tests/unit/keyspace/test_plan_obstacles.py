@@ -68,11 +68,10 @@ class RefusalTests(PlanCase):
             self.assertEqual(self.apply(plan).done, 200)
 
     def test_import_without_the_permission_for_flags(self) -> None:
-        """The keys are imported with one warning, however many have flags."""
+        """Flags that cannot be written count like any other forbidden key, so the command does not report success."""
         self.restrict()
-        keys = [b"a/%d" % number for number in range(access.MAX_FORBIDDEN + 1)]
-        plan = self.plan_import(*keys, *(ATTRIBUTES + key for key in keys))
-        self.assertEqual((plan.count, omitted(plan), plan.warning_count), (len(keys), {}, 1))
+        plan = self.plan_import(b"a/1", ATTRIBUTES + b"a/1")
+        self.assertEqual((plan.count, omitted(plan)), (1, {OmissionReason.FORBIDDEN: [ATTRIBUTES + b"a/1"]}))
 
     def test_permitted_import_takes_few_requests(self) -> None:
         """The span of the keys is tried as a whole."""

@@ -207,7 +207,6 @@ async def plan_import(
     numbers = await records.in_order(planner.pause)
     if scope is not None:
         await _plan_other_keys(planner, scope, records, numbers)
-    numbers = await _without_forbidden_flags(planner, records, numbers)
     for batch_numbers in batched(numbers, _IMPORT_KEYS):
         async with aclosing(_current(planner, [records.key(number) for number in batch_numbers])) as current:
             for number in batch_numbers:
@@ -372,17 +371,6 @@ class _Records:
     def _rest(self, number: int) -> tuple[bytes, int, int | None]:
         rest: tuple[bytes, int, int | None] = marshal.loads(self._rests.read(range(number, number + 1)))
         return rest
-
-
-async def _without_forbidden_flags(planner: Planner, records: _Records, numbers: Sequence[int]) -> Sequence[int]:
-    """Leave out Consul's flags with a warning if the user may write neither the first nor the last of them."""
-    start, end = (bisect_left(numbers, bound, key=records.key) for bound in prefix_range(ATTRIBUTES))
-    if 0 < end - start < len(numbers) and not planner.is_dry_run:
-        ends = {records.key(numbers[start]), records.key(numbers[end - 1])}
-        if await planner.probe.unwritable(list(ends)) == ends:
-            planner.plan.warn(min(ends), "you may not write this key, so Consul's flags are not imported")
-            return [*numbers[:start], *numbers[end:]]
-    return numbers
 
 
 async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Records, numbers: Sequence[int]) -> None:
