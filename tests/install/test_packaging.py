@@ -47,6 +47,7 @@ class InstallTests(InstallCase):
         version = self.run_in(str(self.directory / "venv" / "bin" / "twistedkvctl"), "version")
         self.assertIn(f"version: {twistedkv.__version__}\n", version)
         self.assertIn("tkv cluster", self.run_in(str(self.directory / "venv" / "bin" / "tkv"), "help", "tutorial"))
+        self.assertIn("1.5.0", self.run_in(str(self.directory / "venv" / "bin" / "tkv"), "help", "changelog"))
         self.assertIn(f"twistedkv-{twistedkv.__version__}.dist-info", os.listdir(next(self.directory.glob(_PACKAGES))))
         self.pip("uninstall", "--yes", "twistedkv")
         without = self.run_in(self.python, "-c", _RUN_TWISTD, "--help")

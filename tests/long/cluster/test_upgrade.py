@@ -33,7 +33,7 @@ class UpgradeTests(CommandCase):
             self.assertEqual([self.v2_keys(each) for each in members], [v2_keys] * 3)
             self.server = member
             found = [each["text"] for each in self.tkv_json("doctor")]
-            # Until the next release, this checkout has the same version as the last one.
+            # After a release, this checkout has that version until the next one.
             is_mixed = member is not members[-1] and member.release != __version__
             old = f"m3 twistedkv {member.release}"
             self.assertEqual(any(old in text for text in found), is_mixed, found)

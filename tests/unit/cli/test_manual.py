@@ -55,8 +55,12 @@ class HelpTests(SynchronousTestCase):
         self.assertIn("Point-in-time recovery", self.output("help", "backup", "recov").splitlines()[-1])
 
     def test_version(self):
-        for version in ("1.4", "1.5"):
-            self.assertEqual(self.output("help", "upgrading", version).split()[:3], ["###", "From", version])
+        self.assertEqual(self.output("help", "changelog", "1.4").split()[:2], ["##", "1.4.0"])
+
+    def test_links_to_and_from_the_changelog(self):
+        """The changelog is a page, although it is not in the directory of the others."""
+        self.assertIn("(`tkv help changelog", self.output("help", "upgrading"))
+        self.assertIn("(`tkv help upgrading`)", self.output("help", "CHANGELOG.md"))
 
     def test_page_with_the_name_of_a_command(self):
         """The command keeps its name, and the page has another one, also in links to it."""

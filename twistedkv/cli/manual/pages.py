@@ -1,11 +1,11 @@
 """Finds and prints the pages and sections of the manual, for ``tkv help PAGE [WORD]...``."""
 
-import posixpath
 import re
 import shutil
 import sys
 from collections.abc import Sequence
 from functools import cache, partial
+from os.path import normpath
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -13,9 +13,9 @@ import click
 
 from twistedkv.cli.terminal import is_rich
 
-_INSTALLED: Final = Path(__file__).with_name("docs")
-_IN_CHECKOUT: Final = Path(__file__).resolve().parents[3] / "docs"
-_RENAMED: Final = {"cluster": "clustering"}  # `tkv help cluster` shows the command with that name.
+_INSTALLED: Final = Path(__file__).parent  # Both directories have docs and CHANGELOG.md.
+_IN_CHECKOUT: Final = Path(__file__).resolve().parents[3]
+_RENAMED: Final = {"cluster": "clustering", "CHANGELOG": "changelog"}  # `tkv help cluster` shows that command.
 
 _FENCE: Final = r"^```.*?^```$"  # The patterns match a code block first, so that nothing inside it counts.
 _HEADING: Final = re.compile(rf"{_FENCE}|^(#+) ([^\n]+)$", re.DOTALL | re.MULTILINE)
@@ -41,9 +41,9 @@ class ManualSection(NamedTuple):
 @cache
 def pages() -> dict[str, Path]:
     """The file of each page by its name, such as ``backup`` or ``reference/python``."""
-    directory = _INSTALLED if _INSTALLED.is_dir() else _IN_CHECKOUT
-    found = {path.relative_to(directory).with_suffix("").as_posix(): path for path in directory.rglob("*.md")}
-    return dict(sorted((_RENAMED.get(name, name), path) for name, path in found.items()))
+    root = _INSTALLED if (_INSTALLED / "docs").is_dir() else _IN_CHECKOUT
+    files = [root / "CHANGELOG.md", *(root / "docs").rglob("*.md")]
+    return dict(sorted((_name_of_file(path.relative_to(root).as_posix()), path) for path in files))
 
 
 def page_name(typed: str) -> str | None:
@@ -121,7 +121,7 @@ def print_or_page(lines: str) -> None:
 
 
 def _name_of_file(path: str) -> str:
-    name = path.removesuffix(".md")
+    name = path.removeprefix("docs/").removesuffix(".md")
     return _RENAMED.get(name, name)
 
 
@@ -139,5 +139,6 @@ def _for_terminal(page: str, found: re.Match[str]) -> str:
     if "://" in target:
         return found[0]
     path, _, anchor = target.partition("#")
-    name = _name_of_file(posixpath.normpath(posixpath.join(posixpath.dirname(page), path)))
-    return f"{text} (`{f'tkv help {name} {anchor}'.strip()}`)" if name in pages() else text
+    file = Path(normpath(pages()[page].parent / path))
+    name = next((name for name, each in pages().items() if each == file), None)
+    return f"{text} (`{f'tkv help {name} {anchor}'.strip()}`)" if name else text
