@@ -130,17 +130,12 @@ class QuotaTests(Case):
     def test_full_prefix(self):
         """Everything that needs a key fails at once, and leaves no lease."""
         self.limit(prefix=b"", keys=0)
-
-        async def lead():
-            async with self.kv.leading("e", "me") as leading:
-                await leading.when_leader()
-
         for work in (
             partial(self.kv.put, "k", ""),
             partial(self.kv.put, "k", "", ttl_s=60),
             self.kv.lock("l").acquire,
             self.kv.register("web", "10.0.0.1:80").__aenter__,
-            lead,
+            self.kv.leading("e", "me").__aenter__,
         ):
             self.failureResultOf(self.begin(work()), QuotaExceededError)
             self.assertEqual(self.leases(), 0, work)

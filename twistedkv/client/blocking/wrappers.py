@@ -216,7 +216,10 @@ class BlockingElection:
 
 
 class BlockingLeading(_Block[Leading]):
-    """A candidate in an election, which campaigns again after each loss of leadership until the end of its block."""
+    """A candidate in an election, which campaigns again after each loss of leadership until the end of its block.
+
+    ``with`` waits until this program is a candidate, and raises the same errors as :class:`Leading`.
+    """
 
     def __init__(self, thread: LoopThread, wrapped: Leading) -> None:
         super().__init__(thread, wrapped)

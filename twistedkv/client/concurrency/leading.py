@@ -11,10 +11,11 @@ from twisted.python.failure import Failure
 from twistedkv.client.awaitable import call_async, is_cancellation, returns_deferred, runs_in_task, waits_when_cancelled
 from twistedkv.client.concurrency.contender import until_deleted
 from twistedkv.client.concurrency.election import Election, NotElectedError
-from twistedkv.client.concurrency.task import LeasedTask
+from twistedkv.client.concurrency.lease import Lease
+from twistedkv.client.concurrency.task import PersistentTask
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import LASTING, is_outage
-from twistedkv.errors import KVError, QuotaExceededError
+from twistedkv.errors import KVError
 from twistedkv.pb.keys import as_bytes, created_at
 from twistedkv.pb.rpc_pb2 import Compare
 from twistedkv.scheduling.backoff import jittered
@@ -25,23 +26,44 @@ RESTART_S: Final = 1.0  # The delay before work that failed in an outage is call
 _log = Logger()
 
 
-class Leading(LeasedTask):
+class _Candidate(Election):
+    """A candidate that calls ``on_queued`` if its key has been created, but another candidate is ahead of it."""
+
+    def __init__(self, channel: Channel, name: bytes, lease: Lease, on_queued: Callable[[], None]) -> None:
+        super().__init__(channel, name, lease)
+        self._on_queued = on_queued
+
+    async def _until_first(self) -> bool:
+        # The callback may end the block. It runs later, because a campaign can only be cancelled while it waits.
+        calling = self._channel.reactor.callLater(0, self._on_queued)
+        try:
+            return await super()._until_first()
+        finally:
+            if calling.active():
+                calling.cancel()
+
+
+class Leading(PersistentTask):
     """A candidate in an election, which campaigns again after each loss of leadership until the end of its block.
 
-    ``async with`` waits until the cluster can be reached, not until this program is the leader. Other programs see an
-    ordinary :class:`Election`.
+    ``async with`` waits until this program is a candidate, also during an outage, but not until it is the leader. Other
+    programs see an ordinary :class:`Election`.
 
     Args:
         name: of the election.
         value: shown to other clients, for example our address.
         ttl_s: how long nobody leads if this program crashes.
+
+    Raises:
+        KVError: the block cannot begin, because the login fails, a permission is missing, an argument is invalid, or a
+            quota or the database is full.
     """
 
     def __init__(self, channel: Channel, name: bytes, value: bytes, ttl_s: int) -> None:
-        super().__init__(channel, f"lead {name.decode(errors='replace')!r}", ttl_s)
+        super().__init__(channel, f"lead {name.decode(errors='replace')!r}")
         self._name = name
         self._value = value
-        self._attempts = 0
+        self._lease = Lease(channel, ttl_s)
         self._election: Election | None = None  # This is set only while this program is the leader.
         # The calls of the work that run() has started and that have not ended yet.
         self._working: set[Deferred[Any]] = set()
@@ -135,11 +157,11 @@ class Leading(LeasedTask):
         await self._until(lambda: self.is_leader)
 
     async def _attempt(self) -> None:
-        self._attempts += 1
-        lease = await self._renew_lease()
-        if not self._was_beyond_quota:
-            self._succeeded()
-        election = Election(self._channel, self._name, lease)
+        self._lease.revoke().addErrback(lambda _: None)  # The previous lease expires if it cannot be revoked now.
+        lease = self._lease = Lease(self._channel, self._lease.ttl_s)
+        await lease.grant()
+        # A lease needs no permission, so only the candidate's key shows that the campaign can succeed.
+        election = _Candidate(self._channel, self._name, lease, on_queued=self._succeeded)
         if await first_of(lease.when_lost(), election.campaign(self._value)) == 0:
             return
         self._election = election
@@ -156,15 +178,14 @@ class Leading(LeasedTask):
         return result
 
     def _ends_with(self, error: KVError) -> bool:
-        """Whether run() and when_leader() raise this error. An exceeded quota is raised only in the first attempt."""
-        has_no_room = isinstance(error, QuotaExceededError) and self._attempts == 1
-        return error.code in LASTING or has_no_room or super()._ends_with(error)
+        """A lost permission ends the campaign even inside the block, so that run() and when_leader() can raise it."""
+        return error.code in LASTING or super()._ends_with(error)
 
     async def _clean_up(self) -> None:
         while self._working:
             # Otherwise the next leader would begin while the work is still cleaning up.
             await next(iter(self._working))
-        await super()._clean_up()
+        await self._lease.revoke()
 
     def _current(self) -> Election:
         # Read the attribute once, because the blocking client calls this method from other threads.

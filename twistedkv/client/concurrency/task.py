@@ -10,9 +10,8 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.client.awaitable import enters_block, is_cancellation, returns_deferred, runs_in_task
-from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.transport.channel import Channel
-from twistedkv.client.transport.retry import is_lasting
+from twistedkv.client.transport.retry import exceeds_limit, is_lasting
 from twistedkv.errors import Code, KVError, QuotaExceededError
 from twistedkv.scheduling.backoff import Backoff
 from twistedkv.scheduling.deferreds import DeferredGroup
@@ -27,8 +26,9 @@ class PersistentTask(ABC):
     """Background work that is retried through outages, from the start of an ``async with`` block to its end.
 
     ``async with`` waits until the work has succeeded for the first time, for example while the servers are starting. It
-    fails if waiting would not help, because the program has no permission, its certificate is refused, or a quota is
-    used up. Later, the work tries again after such errors, too, because they may last only for a moment.
+    fails if waiting would not help, because the program has no permission, its certificate is refused, a request is
+    invalid, or a quota or the database is full. Later, the work tries again after such errors, too, because they may
+    last only for a moment.
 
     Args:
         what: completes the sentence "cannot …" in the log.
@@ -139,7 +139,7 @@ class PersistentTask(ABC):
     def _ends_with(self, error: KVError) -> bool:
         if self._begun:
             return error.code == Code.CANCELLED
-        return is_lasting(error) or isinstance(error, QuotaExceededError)
+        return is_lasting(error) or exceeds_limit(error)
 
     @property
     def _was_beyond_quota(self) -> bool:
@@ -158,7 +158,7 @@ class PersistentTask(ABC):
         self._notify()
 
     def _begin_despite(self, error: KVError) -> NoReturn:
-        """End this attempt with an error, but let the block begin with the data that the attempt has read."""
+        """End this attempt with an error, but let the block begin, for example with stale data."""
         self._begun = True
         raise error
 
@@ -181,25 +181,3 @@ class PersistentTask(ABC):
 
     def _notify(self) -> None:
         self._waiting.fire(None)
-
-
-class LeasedTask(PersistentTask):
-    """A task whose key in the cluster must not outlive the program.
-
-    Args:
-        ttl_s: how long the key remains if the program ends without deleting it.
-    """
-
-    def __init__(self, channel: Channel, what: str, ttl_s: int) -> None:
-        super().__init__(channel, what)
-        self._lease = Lease(channel, ttl_s)
-
-    async def _renew_lease(self) -> Lease:
-        """Get a new lease for this attempt. The previous lease expires if it cannot be revoked now."""
-        self._lease.revoke().addErrback(lambda _: None)
-        self._lease = Lease(self._channel, self._lease.ttl_s)
-        await self._lease.grant()
-        return self._lease
-
-    async def _clean_up(self) -> None:
-        await self._lease.revoke()

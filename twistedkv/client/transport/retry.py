@@ -12,9 +12,12 @@ from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.errors import (
     Code,
     KVError,
+    LeaseTTLTooLargeError,
+    NoSpaceError,
     NotForLearnerError,
     NotLeaderError,
     NotServingError,
+    QuotaExceededError,
     RateLimitedError,
     TooManyRequestsError,
 )
@@ -46,6 +49,12 @@ LASTING: Final = frozenset(
 def is_lasting(error: KVError) -> bool:
     """Whether waiting does not help, because the request, the permissions, a certificate or a URL is wrong."""
     return error.code in LASTING or (isinstance(error, ConnectError) and error.permanent)
+
+
+def exceeds_limit(error: KVError) -> bool:
+    """Whether a quota or the database is full, or the request is too large. A rate limit does not count."""
+    is_too_large = error.code == Code.RESOURCE_EXHAUSTED and "larger than max" in error.text  # The text is gRPC's.
+    return is_too_large or isinstance(error, QuotaExceededError | NoSpaceError | LeaseTTLTooLargeError)
 
 
 def is_outage(error: KVError) -> bool:
