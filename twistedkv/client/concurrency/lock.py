@@ -1,12 +1,14 @@
-"""Locks that etcd's own clients understand: ``etcdctl lock`` and a :class:`Lock` of one name exclude each other."""
+"""Locks that etcd's own clients understand: ``etcdctl lock`` and a :class:`Lock` of one name exclude each other.
 
-from collections.abc import Callable
+A caller takes two locks: a local one, which orders the threads and tasks that share a key, and then the one in the
+cluster, which is the queue of a :class:`Contender`. A :class:`Hold` records the calls that have got both.
+"""
+
 from contextlib import suppress
-from dataclasses import dataclass, field
 from datetime import timedelta
 from math import inf
 from typing import Final, cast
-from weakref import WeakKeyDictionary, WeakSet
+from weakref import WeakKeyDictionary
 
 from twisted.internet import defer
 from twisted.logger import Logger
@@ -15,6 +17,7 @@ from twisted.python.failure import Failure
 from twistedkv.client.awaitable import AwaitableDeferred, coroutine_function, returns_deferred
 from twistedkv.client.concurrency.callers import SEQUENCE, LockCaller
 from twistedkv.client.concurrency.contender import Contender
+from twistedkv.client.concurrency.hold import Hold
 from twistedkv.client.kv.txn import GrantedLease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import keeping_error_of_block
@@ -33,21 +36,6 @@ class LockLostError(KVError):
     """The lease of a lock has expired while the client waited for the lock."""
 
     text = "mutex: session is expired"  # The text is that of etcd's client.
-
-
-@dataclass
-class _Hold:
-    """The use of a lock's key, from a request for the lock until its release."""
-
-    caller: LockCaller
-    lock: Lock  # The object that has created the key.
-    revision: int = 0  # It is 0 unless the lock is held.
-    entries: list[LockCaller] = field(default_factory=list)  # The calls that have entered, and not yet released.
-    blocks: set[LockCaller] = field(default_factory=set)  # The holder's open `with` blocks.
-    objects: WeakSet[Lock] = field(default_factory=WeakSet)  # The objects through which it was entered.
-    losers: WeakSet[object] = field(default_factory=WeakSet)  # The contexts that failed through any object meanwhile.
-    is_contested: bool = False  # Whether a task that a block has started has failed to acquire the lock.
-    release_local: Callable[[], None] = field(init=False)
 
 
 class Lock(Contender):
@@ -75,10 +63,10 @@ class Lock(Contender):
         self._timeout_s = timeout_s
         # Callers that share this object or its lease have one key, so the server cannot order them. A local lock does.
         self._local_group = self._lease_id or object()
-        self._last: _Hold | None = None
+        self._last: Hold | None = None  # The last hold that was entered through this object. It may have ended.
         self._blocks: list[LockCaller] = []  # The open `with` blocks, oldest first.
         self._failures = WeakKeyDictionary[object, int]()  # When each context's last `acquire` has failed, if it has.
-        self._was_used = False
+        self._was_used = False  # Whether `acquire` was called. If not, `release` acts on the hold of another object.
 
     def __repr__(self) -> str:
         return f"<lock {self._prefix[:-1].decode(errors='replace')!r}: {'held' if self.is_held else 'not held'}>"
@@ -132,13 +120,13 @@ class Lock(Contender):
             await self._undo(next(filter(LockCaller().is_within, reversed(self._blocks)), self._blocks[0]))
 
     @property
-    def _hold(self) -> _Hold | None:
+    def _hold(self) -> Hold | None:
         return self._last if self._last and self._last.revision else None
 
     @property
-    def _local_owner(self) -> _Hold | None:
+    def _local_owner(self) -> Hold | None:
         """The hold that uses our key, through any object. It may be waiting, or deleting the key."""
-        return cast("_Hold | None", self._channel.local_locks.owner(self._local_group, self._prefix))
+        return cast("Hold | None", self._channel.local_locks.owner(self._local_group, self._prefix))
 
     def _acquire_for(
         self, caller: LockCaller, timeout_s: float | timedelta | None = None, blocking: bool = True
@@ -156,9 +144,8 @@ class Lock(Contender):
                 self._failures.pop(caller.context, None)
                 return result
             self._failures[caller.context] = next(SEQUENCE)
-            if (hold := self._local_owner) and hold.caller.context is not caller.context:
-                hold.losers.add(caller.context)
-                hold.is_contested |= any(map(caller.is_within, hold.blocks))
+            if hold := self._local_owner:
+                hold.note_failure(caller)
             return result
 
         def take_back(_: object) -> None:
@@ -185,22 +172,26 @@ class Lock(Contender):
 
     async def _take(self, caller: LockCaller, wait: bool) -> bool:
         hold = self._hold or self._local_owner
-        is_holder = hold and hold.revision and hold.caller.context is caller.context
-        if hold and is_holder and await self._confirm(hold) and hold.blocks and self._lease is not None:
+        if hold and await self._may_enter_again(hold, caller):
             if not wait:  # A try takes only a free lock.
                 return False
-        elif not await self._take_anew(hold := _Hold(caller, self), wait):
-            return False
+        else:
+            hold = Hold(caller, self)
+            if not await self._take_anew(hold, wait):
+                return False
         if caller.is_block:
             self._blocks.append(caller)
-        # A block that has released or lost the lock is responsible for it again.
-        hold.blocks.update(block for block in self._blocks if block.context is caller.context)
-        hold.entries.append(caller)
-        hold.objects.add(self)
+        hold.enter(caller, self, self._blocks)
         self._last, self.key, self.revision = hold, hold.lock.key, hold.revision
         return True
 
-    async def _take_anew(self, hold: _Hold, wait: bool) -> bool:
+    async def _may_enter_again(self, hold: Hold, caller: LockCaller) -> bool:
+        """Whether the caller is the holder, is in its own block, and has passed a lease."""
+        if not (hold.revision and hold.belongs_to(caller) and await self._confirm(hold)):
+            return False
+        return bool(hold.blocks) and self._lease is not None
+
+    async def _take_anew(self, hold: Hold, wait: bool) -> bool:
         """Acquire the local lock, and then the one in the cluster."""
         if self._local_owner and not wait:
             return False
@@ -226,7 +217,7 @@ class Lock(Contender):
             hold.release_local()
         return bool(hold.revision)
 
-    async def _confirm(self, hold: _Hold) -> bool:
+    async def _confirm(self, hold: Hold) -> bool:
         """Return whether the lock is still held. A lost one is released, so that its holder can acquire it anew."""
         if self._has_lease:
             found = await self._channel.unary(RANGE, RangeRequest(key=hold.lock.key))
@@ -242,31 +233,27 @@ class Lock(Contender):
         """Undo the latest entry, unless the caller evidently has no right to the lock."""
         hold = self._hold if self._was_used else self._local_owner
         if hold and hold.revision:
-            is_holder = hold.caller.context is caller.context
-            failed = self._failures.get(caller.context, -1) > hold.caller.sequence
-            has_lost = failed if self._was_used else caller.context in hold.losers
-            # A holder whose second acquire() has failed must be able to release the first, unless a block will.
-            if has_lost and (hold.blocks or not is_holder):
-                advice = "release it only after a success, and in a pool, make one lock object for each job"
-                raise RuntimeError(f"cannot release the lock after a failed acquire(); {advice}")
-            if hold.blocks and not is_holder and (hold.is_contested or not any(map(caller.is_within, hold.blocks))):
-                raise RuntimeError("cannot release the lock: the `with` block of another thread or task holds it")
+            hold.check_release(caller, self._has_failed_during(hold, caller))
             if len(hold.entries) > 1:
                 hold.entries.pop()
                 return
         await self._release(hold)
 
+    def _has_failed_during(self, hold: Hold, caller: LockCaller) -> bool:
+        """Whether the caller's last :meth:`acquire` has failed since the hold began."""
+        if self._was_used:
+            return self._failures.get(caller.context, -1) > hold.caller.sequence
+        return caller.context in hold.losers
+
     @returns_deferred
     async def _undo(self, entry: LockCaller) -> None:
         """End a block, or take back a call. The lock is released with the holder's last block, or its last entry."""
         self._blocks = [block for block in self._blocks if block is not entry]
-        if (hold := self._hold) and (entry in hold.entries or entry in hold.blocks):
-            hold.entries = [other for other in hold.entries if other is not entry]
-            hold.blocks.discard(entry)
-            if not (hold.blocks and hold.entries):
-                await self._release(hold)
+        hold = self._hold
+        if hold and hold.leave(entry):
+            await self._release(hold)
 
-    async def _release(self, hold: _Hold | None) -> None:
+    async def _release(self, hold: Hold | None) -> None:
         if hold and hold.revision:
             hold.revision = 0
             for other in hold.objects - {hold.lock}:
