@@ -5,6 +5,7 @@ From the bottom up:
 - ``store`` and ``s3`` store named objects. ``names`` says what the objects are called, and ``archive`` compresses
   and encrypts them. ``retention`` decides which ones to delete, and ``segments`` is the format of the log segments.
 - ``windows`` finds what can be restored, ``restoreplan`` the objects for one restore point, and ``replay`` rebuilds it.
+  ``timeline`` translates a time to an index.
 - ``location`` and ``manual`` save and read the snapshots that commands name.
 - ``automatic`` and ``shipper`` are two tasks of a member with ``--backup-dir``. ``schedule`` decides when a
   backup is due, and ``backlog`` has the changes that wait to be shipped.

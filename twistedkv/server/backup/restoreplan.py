@@ -1,17 +1,31 @@
 """Chooses the history and the objects for a restore, or lists the histories that could be meant.
 
 Only the series and the index in the log say which state is newer. Times come from the members' clocks, which may have
-been wrong. So a time is first translated to an index, and that fails if the clocks have shown the time more than once.
+been wrong. So a plan has three steps: choose the series, translate a time to an index with
+:mod:`twistedkv.server.backup.timeline`, and choose the objects that lead to that index.
+
+For example, series A was restored at 12:00, which has begun series B. A has two recovery windows, because the segment
+with the indexes 31 to 40 is missing::
+
+    A   09:00 snapshot at 10, segments 11-20 and 21-30   (gap)   11:00 snapshot at 50, segment 51-60
+    B   12:00 snapshot at 60, segment 61-70
+
+    request       result
+    (none)        B's snapshot and its segment, because B has replaced A
+    --index 25    A's first snapshot and both of its segments, of which the replay applies only a part
+    --index 35    OutOfReachError
+    --index 60    AmbiguousError, because both series have this index
+    --at 11:00    A's second snapshot, because B did not exist yet
 """
 
-from collections.abc import Iterator
-from itertools import groupby, takewhile
-from typing import Final, NamedTuple
+from itertools import groupby
+from typing import NamedTuple
 
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import Backup, LogSegment, SeriesLink
-from twistedkv.server.backup.segments import read_links, read_segment
-from twistedkv.server.backup.store import BackupError, DamagedBackupError, StoreAccessError
+from twistedkv.server.backup.segments import read_links
+from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.timeline import SKEW_MS, Position, Timeline
 from twistedkv.server.backup.windows import (
     RecoveryWindow,
     RestorePoint,
@@ -21,11 +35,6 @@ from twistedkv.server.backup.windows import (
     recovery_windows,
     time_text,
 )
-from twistedkv.state.entrytime import second_in
-
-SKEW_MS: Final = 1000  # Times that go back by no more than this are a normal difference between the members' clocks.
-# This is far more than the time between the first and the last entry of a usual segment.
-_SEGMENT_MS: Final = 3_600_000
 
 
 class RestoreCandidate(NamedTuple):
@@ -276,166 +285,36 @@ def _gap(location: str, history: SeriesHistory, window: RecoveryWindow) -> OutOf
 # --- a time --------------------------------------------------------------------------------------------------
 
 
-class _Mark(NamedTuple):
-    """A position in the log, and the time at which a member's clock saw the cluster there."""
-
-    window: RecoveryWindow
-    last: int  # The index, as in RestorePoint.
-    time_ms: int  # The cluster had reached the position by this time.
-    earliest_ms: int  # The cluster did not leave the position before this time. It is 0 if that is unknown.
-    may_change: bool = True  # This is false for an empty entry.
-
-    @property
-    def target(self) -> RestoreTarget:
-        """The position as a target."""
-        return RestoreTarget(last=self.last) if self.last else RestoreTarget(revision=self.window.start.revision)
-
-
 def _plan_for_time(archive: BackupArchive, history: SeriesHistory, time_ms: int) -> RestorePlan:
     location = str(archive.store)
-    marks = [mark for window in history.windows for mark in _marks_of(archive, window, time_ms)]
-    runs = _runs(marks)
-    fitting = _fitting(runs, time_ms)
-    if not fitting:
+    timeline = Timeline(archive, history.windows, time_ms)
+    matches = timeline.matches()
+    if not matches:
         raise OutOfReachError(f"the backups in {location} begin later, at {history.windows[0].start}")
-
-    restorable = [mark for mark in fitting if not _is_in_gap(history, mark, time_ms)]
+    restorable = [match for match in matches if not timeline.is_in_gap(match)]
     if not restorable:
-        raise _gap(location, history, fitting[-1].window)
-    # If the time is before the first run, a later run can only contain it because a clock was set back.
-    may_begin_later = _last_before(runs[0], time_ms) is None
-    if len(fitting) > 1 or may_begin_later:
+        raise _gap(location, history, matches[-1].window)
+
+    if len(matches) > 1 or timeline.may_begin_later:
         reason = (
             f"a member's clock was wrong, so the backups in {location} do not tell the state at {time_text(time_ms)}"
         )
-        raise AmbiguousError(reason, [_candidate_of(mark, _following(marks, mark)) for mark in restorable])
-
-    (mark,) = fitting
-    later = (each for each in marks if each.window is mark.window and each.last > mark.last)
-    if unsure := [each for each in takewhile(lambda each: each.earliest_ms <= time_ms, later) if each.may_change]:
+        raise AmbiguousError(reason, [_candidate_at(timeline, match) for match in restorable])
+    (position,) = matches
+    if uncertain := timeline.uncertain_changes(position):
         reason = f"the backups in {location} do not tell whether some changes were made before {time_text(time_ms)}"
-        raise AmbiguousError(reason, [_candidate_of(each, _following(marks, each)) for each in (mark, unsure[-1])])
-    seen_ms = [taken_ms for taken_ms in _snapshot_times(mark) if taken_ms <= time_ms]
-    plan = _plan(mark.window, mark.target, time_ms=max([mark.time_ms, *seen_ms]))
-    following = _following(marks, mark)
-    if following is not None:
-        plan = plan._replace(next_ms=following.time_ms)
-    return plan._replace(has_clock_step=len(runs) > 1)
+        raise AmbiguousError(reason, [_candidate_at(timeline, position), _candidate_at(timeline, uncertain[-1])])
+
+    plan = _plan(position.window, position.target, timeline.last_seen_ms(position))
+    following = timeline.following(position)
+    return plan._replace(next_ms=following.time_ms if following else None, has_clock_step=timeline.has_clock_step)
 
 
-def _marks_of(archive: BackupArchive, window: RecoveryWindow, time_ms: int) -> list[_Mark]:
-    """The marks of a window in log order: one for each segment, or one for each entry where that precision matters.
-
-    There may be ten thousand segments, so only those around ``time_ms`` and around the steps of a clock are read.
-    """
-    if not window.snapshots:
-        return [_end_of(window, segment) for segment in window.segments]
-    start = window.snapshots[0]
-    marks = [_Mark(window, start.point.last, start.point.time_ms, int(start.backup.taken_s * 1000))]
-    for number, segment in enumerate(window.segments):
-        before = marks[-1]
-        after = window.segments[min(number + 1, len(window.segments) - 1)]
-        has_time = before.earliest_ms <= time_ms < segment.time_ms
-        steps_into = _steps_back(before.earliest_ms, segment.time_ms) and segment.time_ms < time_ms + _SEGMENT_MS
-        steps_out = _steps_back(segment.time_ms, after.time_ms) and after.time_ms < time_ms + _SEGMENT_MS
-        if not (has_time or steps_into or steps_out):
-            marks.append(_end_of(window, segment))
-            continue
-        try:
-            marks += _marks_in(archive, window, segment, after=before.last)
-        except BackupError as error:
-            is_needed = max(before.time_ms, segment.time_ms) > time_ms
-            if is_needed and isinstance(error, DamagedBackupError):
-                raise BackupError(f"{error}; {before.target.option} restores the moment before it") from error
-            if is_needed or isinstance(error, StoreAccessError):
-                raise
-            # The restore may start from a later snapshot, and not need this segment.
-            marks.append(_end_of(window, segment))
-    return marks
-
-
-def _end_of(window: RecoveryWindow, segment: LogSegment) -> _Mark:
-    return _Mark(window, segment.last, segment.time_ms, earliest_ms=segment.time_ms)
-
-
-def _marks_in(archive: BackupArchive, window: RecoveryWindow, segment: LogSegment, after: int) -> Iterator[_Mark]:
-    for change in read_segment(archive, window.series, segment).changes:
-        entry, time_ms = change.entry, change.time_ms
-        if entry.index > after:
-            earliest_ms = time_ms if change.is_exact else min(second_in(entry.data) * 1000, time_ms)
-            yield _Mark(window, entry.index, time_ms, earliest_ms, may_change=bool(entry.data))
-
-
-def _steps_back(earlier_ms: int, later_ms: int) -> bool:
-    return later_ms < earlier_ms - SKEW_MS
-
-
-def _runs(marks: list[_Mark]) -> list[list[_Mark]]:
-    """Split the marks wherever the time goes back."""
-    runs: list[list[_Mark]] = []
-    reached_ms = 0
-    for mark in marks:
-        if not runs or _steps_back(reached_ms, mark.time_ms):
-            runs.append([])
-            reached_ms = 0
-        runs[-1].append(mark)
-        reached_ms = max(reached_ms, mark.earliest_ms)
-    return runs
-
-
-def _fitting(runs: list[list[_Mark]], time_ms: int) -> list[_Mark]:
-    """The positions at which the cluster may have been at this time: at most one from each run of marks."""
-    fitting: list[_Mark] = []
-    unfinished: list[_Mark] = []  # The ends of runs that have not reached the time.
-    for run in runs:
-        mark = _last_before(run, time_ms)
-        if mark is None:
-            continue
-        # If a later clock passed the end of an unfinished run before the time, both clocks agree that this end is past.
-        reached_ms = max([mark.time_ms, *(taken_ms for taken_ms in _snapshot_times(mark) if taken_ms <= time_ms)])
-        passed = [mark for mark in unfinished if mark.time_ms <= reached_ms]
-        fitting = [mark for mark in fitting if mark not in passed]
-        fitting.append(mark)
-        if mark is run[-1]:
-            unfinished.append(mark)
-    return fitting
-
-
-def _last_before(run: list[_Mark], time_ms: int) -> _Mark | None:
-    found = None
-    for mark in run:
-        if mark.earliest_ms > time_ms:
-            break
-        if mark.time_ms <= time_ms:
-            found = mark
-    return found
-
-
-def _following(marks: list[_Mark], mark: _Mark) -> _Mark | None:
-    return next((later for later in marks if later.window is mark.window and later.last > mark.last), None)
-
-
-def _snapshot_times(mark: _Mark) -> list[int]:
-    """The times of the snapshots that show that the cluster was still at this position."""
-    return [snapshot.point.time_ms for snapshot in mark.window.snapshots if snapshot.point.last == mark.last]
-
-
-def _is_in_gap(history: SeriesHistory, mark: _Mark, time_ms: int) -> bool:
-    """Whether the changes that were made between a mark and the time may be missing."""
-    window = mark.window
-    if not window.snapshots:
-        return True
-    if window is history.windows[-1] or mark.last < window.end.last:
-        return False
-    continues_ms = history.windows[history.windows.index(window) + 1].start.time_ms
-    return not any(time_ms <= at_ms <= continues_ms for at_ms in (mark.time_ms, *_snapshot_times(mark)))
-
-
-def _candidate_of(mark: _Mark, following: _Mark | None) -> RestoreCandidate:
-    description = f"the state at {time_text(mark.time_ms)}, "
-    if following is None:
-        description += "after the last change"
-    else:
+def _candidate_at(timeline: Timeline, position: Position) -> RestoreCandidate:
+    description = f"the state at {time_text(position.time_ms)}, "
+    if following := timeline.following(position):
         description += f"before a change that is dated {time_text(following.time_ms)}"
-    series = mark.window.series
-    return RestoreCandidate(series, mark.target, f"--series {series} {mark.target.option}", description)
+    else:
+        description += "after the last change"
+    series, target = position.window.series, position.target
+    return RestoreCandidate(series, target, f"--series {series} {target.option}", description)
