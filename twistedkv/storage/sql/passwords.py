@@ -3,7 +3,7 @@
 import os
 import shlex
 import subprocess
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
 from math import inf
@@ -17,20 +17,33 @@ from twistedkv.scheduling.commands import run_command
 TIMEOUT_S: Final = 10.0
 # How long the result of a run is used again, by the number of runs in a row. The last value holds for all later ones.
 KEEP_S: Final = (1.0, 2.0, 4.0, 5.0)
-# This replaces KEEP_S if the command has failed, or the server has rejected the password.
-RETRY_S: Final = (0.0, 0.0, 1.0, 2.0, 4.0, 5.0)
-QUIET_S: Final = 15.0  # After this time without a run, the counting begins again.
+FREE_RETRIES: Final = 2  # This many bad results in a row are not kept at all. Then KEEP_S applies from its start.
+QUIET_S: Final = 15.0  # Runs are in a row unless this time passes between them.
 
 _CHECK_S: Final = 0.1  # A thread that waits for another one's run notices an interruption after this time.
 
 
 @dataclass(kw_only=True)
-class _Result:
+class _Run:
+    """A run of the command. During an outage, each result is kept longer than the one before.
+
+    For example, in a row of eight runs::
+
+        result   good  good  good  bad   bad   bad   bad   good
+        kept     1 s   2 s   4 s   0     0     1 s   2 s   5 s
+    """
+
     password: str = ""
     failure: str = ""  # Why there is no password.
-    ended_s: float = -inf
-    expires_s: float = -inf
     is_bad: bool = False  # Whether the run has failed, or the server has rejected the password.
+    ended_s: float = -inf
+    runs_before: int = 0  # The number of runs in a row before this one.
+    bad_runs_before: int = 0  # The number of bad ones at the end of that row.
+
+    @property
+    def expires_s(self) -> float:
+        step = self.bad_runs_before - FREE_RETRIES if self.is_bad else self.runs_before
+        return self.ended_s if step < 0 else self.ended_s + KEEP_S[min(step, len(KEEP_S) - 1)]
 
 
 class PasswordCommand:
@@ -44,9 +57,7 @@ class PasswordCommand:
         self._command = command
         self._now_s = now_s
         self._running = Lock()
-        self._last = _Result()
-        self._runs = 0  # The number of runs in a row before the last one.
-        self._bad_runs = 0  # The same count for the runs with a bad result.
+        self._last = _Run()
 
     def password(self, interrupted: Event) -> str:
         """A recent output of the command. Blocks while the command runs, also if another thread has started it.
@@ -60,46 +71,38 @@ class PasswordCommand:
                 raise ValueError("was interrupted")
         try:
             if asked_s >= self._last.expires_s:  # All threads that have waited for a run share its result.
-                self._run(interrupted)
-            result = self._last
+                self._last = self._run(interrupted)
+            run = self._last
         finally:
             self._running.release()
-        if result.failure:
-            raise ValueError(result.failure)
-        return result.password
+        if run.failure:
+            raise ValueError(run.failure)
+        return run.password
 
     def note_rejection(self) -> None:
-        """Note that the server has refused a login, and get another password as soon as :data:`RETRY_S` allows."""
-        result = self._last
-        result.is_bad = True
-        result.expires_s = min(result.expires_s, result.ended_s + _step(RETRY_S, self._bad_runs))
+        """Note that the server has refused a login, so that the password is replaced sooner."""
+        self._last.is_bad = True
 
-    def _run(self, interrupted: Event) -> None:
-        is_in_a_row = self._now_s() - self._last.ended_s < QUIET_S
-        result = _Result()
+    def _run(self, interrupted: Event) -> _Run:
+        last, run = self._last, _Run()
+        is_in_a_row = self._now_s() - last.ended_s < QUIET_S
         try:
-            result.password = run_password_command(self._command, interrupted)
+            run.password = run_password_command(self._command, interrupted)
         except ValueError as error:
             if interrupted.is_set():  # An interruption says nothing about the command.
                 raise
-            result.failure = str(error)
-            result.is_bad = True
-        self._runs = self._runs + 1 if is_in_a_row else 0
-        self._bad_runs = self._bad_runs + 1 if is_in_a_row and self._last.is_bad else 0
-        kept_s = _step(RETRY_S, self._bad_runs) if result.is_bad else _step(KEEP_S, self._runs)
-        result.ended_s = self._now_s()
-        result.expires_s = result.ended_s + kept_s
-        self._last = result
+            run.failure, run.is_bad = str(error), True
+        run.ended_s = self._now_s()
+        if is_in_a_row:
+            run.runs_before = last.runs_before + 1
+            run.bad_runs_before = last.bad_runs_before + 1 if last.is_bad else 0
+        return run
 
 
 @lru_cache(maxsize=16)
 def shared_command(command: str) -> PasswordCommand:
     """The :class:`PasswordCommand` for this command, which all sessions of the process share."""
     return PasswordCommand(command)
-
-
-def _step(steps_s: Sequence[float], count: int) -> float:
-    return steps_s[min(count, len(steps_s) - 1)]
 
 
 def run_password_command(command: str, interrupted: Event, is_one_line: bool = True) -> str:
