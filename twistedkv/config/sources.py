@@ -74,13 +74,15 @@ class RawSetting(NamedTuple):
 
 
 Options = Mapping[str, Option]  # Options by their flag.
+type _Layer = dict[str, RawSetting]  # The settings of one source, by any name of the option.
+type _FileReader = Callable[[Options, str], Mapping[str, str]]
 
 
 def gather(
     options: Options,
     flags: Mapping[str, str],
     environment: Mapping[str, str],
-    read_file: Callable[[Options, str], Mapping[str, str]],
+    read_file: _FileReader,
 ) -> dict[str, RawSetting]:
     """Collect the options that are set, by flag.
 
@@ -94,35 +96,58 @@ def gather(
             literal ``~``, or ``read_file`` fails.
     """
     names = _by_name(options)
-    for flag in flags:
-        if problem := _if_unknown(names, flag, "--"):  # An embedding program may not have started Twisted's log.
-            warnings.warn(problem, RuntimeWarning, stacklevel=3)
-    layers = [{flag: RawSetting(text, f"--{flag}") for flag, text in flags.items()}]
-    # A file of variables may begin with a byte order mark, which is then a part of the first name.
-    environment = {name.removeprefix("\ufeff"): text for name, text in environment.items()}
-    # etcd pkg/flags/flag.go: an empty variable counts as unset.
-    unknown = {name for name, text in environment.items() if name.startswith(ENVIRONMENT_PREFIXES) and text}
-    for prefix in (*ENVIRONMENT_PREFIXES, DEFAULT_PREFIX):
-        variables = {name: prefix + name.upper().replace("-", "_") for name in (*names, *FILE_FLAGS)}
-        layers.append({name: RawSetting(environment[var], var) for name, var in variables.items() if var in unknown})
-        unknown.difference_update(variables.values())
-    for variable in sorted(unknown):
-        if not _OF_OTHERS.match(f"{variable}={environment[variable]}"):
-            _check_unknown_variable(variable, (*names, *FILE_FLAGS))
-    file_name = next((layer[flag].text for layer in layers for flag in FILE_FLAGS if flag in layer), "")
-    if file_name := expand_home(file_name):
-        texts = read_file(names, file_name)
-        layers.insert(-1, {name: RawSetting(text, f"{name} in {file_name}", file_name) for name, text in texts.items()})
+    from_flags = _from_flags(names, flags)
+    ours, etcds, defaults = _from_environment(names, environment)
+    from_file = _from_file(names, [from_flags, ours, etcds, defaults], read_file)
     settings: dict[str, RawSetting] = {}
-    for layer in reversed(layers):
+    for layer in (defaults, from_file, etcds, ours, from_flags):  # Each layer overrides those before it.
         settings |= _by_flag(names, layer)
     return {flag: _with_home(names[flag].kind, setting) for flag, setting in settings.items()}
+
+
+def _from_flags(names: Options, flags: Mapping[str, str]) -> _Layer:
+    for flag in flags:
+        if problem := _if_unknown(names, flag, "--"):  # An embedding program may not have started Twisted's log.
+            warnings.warn(problem, RuntimeWarning, stacklevel=4)
+    return {flag: RawSetting(text, f"--{flag}") for flag, text in flags.items()}
+
+
+def _from_environment(names: Options, environment: Mapping[str, str]) -> list[_Layer]:
+    """A layer for each of ``ENVIRONMENT_PREFIXES``, and one for ``DEFAULT_PREFIX``."""
+    flags = (*names, *FILE_FLAGS)
+    unused = _variables_with_our_prefixes(environment)
+    layers = []
+    for prefix in (*ENVIRONMENT_PREFIXES, DEFAULT_PREFIX):
+        variables = {flag: prefix + _as_variable(flag) for flag in flags}
+        layers.append({flag: RawSetting(unused.pop(name), name) for flag, name in variables.items() if name in unused})
+    for variable, text in sorted(unused.items()):
+        if not _OF_OTHERS.match(f"{variable}={text}"):
+            _check_unknown_variable(variable, flags)
+    return layers
+
+
+def _variables_with_our_prefixes(environment: Mapping[str, str]) -> dict[str, str]:
+    # A file of variables may begin with a byte order mark, which is then a part of the first name.
+    variables = {name.removeprefix("\ufeff"): text for name, text in environment.items()}
+    # etcd pkg/flags/flag.go: an empty variable counts as unset.
+    return {name: text for name, text in variables.items() if name.startswith(ENVIRONMENT_PREFIXES) and text}
+
+
+def _as_variable(flag: str) -> str:
+    return flag.upper().replace("-", "_")
+
+
+def _from_file(names: Options, layers: Iterable[_Layer], read_file: _FileReader) -> _Layer:
+    """The settings in the configuration file. The first of ``layers`` that names a file chooses it."""
+    path = expand_home(next((layer[flag].text for layer in layers for flag in FILE_FLAGS if flag in layer), ""))
+    texts = read_file(names, path) if path else {}
+    return {name: RawSetting(text, f"{name} in {path}", path) for name, text in texts.items()}
 
 
 def _check_unknown_variable(variable: str, flags: Iterable[str]) -> None:
     """Refuse a variable that resembles an option, and log any other."""
     prefix = next(prefix for prefix in (DEFAULT_PREFIX, *ENVIRONMENT_PREFIXES) if variable.startswith(prefix))
-    options, name = [flag.upper().replace("-", "_") for flag in flags], variable.removeprefix(prefix).upper()
+    options, name = [_as_variable(flag) for flag in flags], variable.removeprefix(prefix).upper()
     advice = nearest(options, name, prefix, cutoff=0.75)  # Below this, LOG_DIR would resemble WAL_DIR.
     # Many scripts and images have variables of their own with etcd's prefix, so it needs a closer match.
     if advice and (prefix != "ETCD_" or get_close_matches(name, options, cutoff=0.9)):
@@ -178,7 +203,7 @@ def _by_name(options: Options) -> dict[str, Option]:
     return {name: option for option in options.values() for name in option.names}
 
 
-def _by_flag(names: Options, layer: Mapping[str, RawSetting]) -> dict[str, RawSetting]:
+def _by_flag(names: Options, layer: _Layer) -> dict[str, RawSetting]:
     """The settings of one source by the option's first name."""
     found: dict[str, RawSetting] = {}
     for name, setting in layer.items():
