@@ -17,7 +17,7 @@ from twistedkv.config.load import load_config
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.server.backup.automatic import AutoBackup
-from twistedkv.server.backup.shipper import LogShipper
+from twistedkv.server.backup.shipper import CHECK_S, EVERY_S, STEP_IN_S, LogShipper
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.server.tasks.revisiontimes import PromptnessCheck
 from twistedkv.state.cluster.levels import level_entry
@@ -26,6 +26,10 @@ from twistedkv.storage.backend import MAX_MAIN, Backend, Bucket, last_of
 
 OPTIONS = {"heartbeat_interval": "500", "election_timeout": "2500", "snapshot_count": "20"}
 OPTIONS |= {"experimental_snapshot_catchup_entries": "5"}
+
+APPLIED_S = 1.0  # Two heartbeats after a write, all members have applied it.
+LEADER_SHIPPED_S = EVERY_S + 2 * CHECK_S  # The leader has shipped a write after this time.
+ALL_SHIPPED_S = LEADER_SHIPPED_S + STEP_IN_S  # Even the last member in line has had its turn after this time.
 
 
 def state_in(backend: Backend) -> dict[str, object]:
@@ -119,10 +123,20 @@ class ShippingCase(WiredCase):
     def segments(self) -> list[Path]:
         return sorted(self.store.glob("changes/*/0*.gz"))
 
-    def put(self, count: int = 1, wait_s: float = 0.0) -> None:
+    def put(self, count: int = 1) -> None:
+        """Write keys. The clock advances only until they are committed, so they are not shipped yet."""
         for _ in range(count):
             self.done(self.leader().put(b"k%d" % self.random.randrange(5), self.random.randbytes(8)))
-        self.run_for(wait_s)
+
+    def put_and_replicate(self, count: int = 1) -> None:
+        """Write keys, and wait until all members have applied them, but not until they are shipped."""
+        self.put(count)
+        self.run_for(APPLIED_S)
+
+    def put_and_ship(self, count: int = 1) -> None:
+        """Write keys, and wait until the leader has shipped them."""
+        self.put(count)
+        self.run_for(LEADER_SHIPPED_S)
 
     def change_all(self, number: int) -> None:
         """Make changes of each kind, of which some are refused."""

@@ -1,7 +1,7 @@
 """What can be restored after the location of the backups was away, or hung."""
 
 from tests.support.selection import slow
-from tests.unit.server.backup.shippingcase import ShippingCase
+from tests.unit.server.backup.shippingcase import ALL_SHIPPED_S, ShippingCase
 from twistedkv.server.backup import backlog, shipper
 
 
@@ -11,18 +11,19 @@ class OutageTests(ShippingCase):
         """Memory is limited, the wait is reported, and the gap is named and followed by a snapshot."""
         self.patch(backlog, "MAX_BYTES", 4000)
         leader = self.started(1)
-        self.put(1, 11.0)
+        self.put_and_ship()
         state = self.state()
         away = self.store.rename(self.store.with_name("away"))
         for _ in range(5):
-            self.put(5, 10.0)
+            self.put(5)
+            self.run_for(shipper.EVERY_S)
         lost = self.now()
         waiting, failures = (each.samples[0].value for each in self.tasks[leader.member_id][0].collect())
         self.assertTrue(waiting > 50 and failures > 1, (waiting, failures))
         self.run_for(5.0)
         away.rename(self.store)
         self.run_for(5.0)
-        self.put(1, 11.0)
+        self.put_and_ship()
         self.assertEqual(self.restored(), self.state())
         self.assertIn("gap", self.refused("--at", lost))
         self.assertIn("gap", self.refused("--rev", "4"))
@@ -34,11 +35,11 @@ class OutageTests(ShippingCase):
         away = self.store.rename(self.store.with_name("away"))
         self.put(5)
         time, state = self.now(), self.state()
-        self.put(50, 1.0)
+        self.put_and_replicate(50)
         for station in self.running()[:count]:
             self.crash(station)
             self.restart(station)
-            self.put(1, 1.0)
+            self.put_and_replicate()
         away.rename(self.store)
         self.run_for(15.0)
         self.assertEqual(self.restored(), self.state())
@@ -59,7 +60,8 @@ class OutageTests(ShippingCase):
         """Clients are served, another member ships their changes, and a stop does not wait for long."""
         leader = self.started()
         self.threads[leader.member_id].held = True
-        self.put(3, 14.0)
+        self.put(3)
+        self.run_for(ALL_SHIPPED_S)
         self.assertEqual(self.restored(), self.state())
         stopping = self.tasks[leader.member_id][0].stopService()
         self.until(lambda: stopping.called, shipper.STOP_S + 0.1)

@@ -13,7 +13,14 @@ from tests.support.members.wires import WiredCase, founder
 from tests.support.selection import slow
 from tests.support.storage.databases import sqlite_at
 from tests.support.storage.replay import restore_to
-from tests.unit.server.backup.shippingcase import OPTIONS, ShippingCase, state_in
+from tests.unit.server.backup.shippingcase import (
+    ALL_SHIPPED_S,
+    APPLIED_S,
+    LEADER_SHIPPED_S,
+    OPTIONS,
+    ShippingCase,
+    state_in,
+)
 from tests.unit.server.backup.support import MemoryBackupStore, tasks_of
 from twistedkv.cli.admin import restorepoints
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
@@ -29,6 +36,9 @@ from twistedkv.state.apply import META_PARENT
 from twistedkv.state.cluster.levels import level_entry
 from twistedkv.storage.backend import Bucket
 from twistedkv.storage.memory import MemoryBackend
+
+FIRST_SNAPSHOT_S = 2.0  # A member that has just started has taken a snapshot after this time, if one is due.
+PAUSE_S = 5.0  # A pause between two events, so that their times differ by more than the clocks of members may.
 
 
 class ShippingTests(ShippingCase):
@@ -48,8 +58,8 @@ class ShippingTests(ShippingCase):
                 away = self.store.rename(self.store.with_name("away"))
             if number == 6:
                 away.rename(self.store)
-            self.run_for(7.0)
-        self.run_for(4.0)
+            self.run_for(7.0)  # Rounds and segments end at different times, and the rounds span a snapshot.
+        self.run_for(LEADER_SHIPPED_S - 7.0)
         self.assertEqual(len(self.spans()), 1, self.spans())
         for time, state in states.items():
             self.assertEqual(self.restored("--at", time), state, time)
@@ -60,16 +70,17 @@ class ShippingTests(ShippingCase):
     def test_who_ships(self) -> None:
         """Only the leader writes pieces, and none without changes. If it dies, its changes arrive within 15 s."""
         leader = self.started()
-        self.put(3, 30.0)
+        self.put(3)
+        self.run_for(2 * ALL_SHIPPED_S)
         before = self.segments()
         self.assertEqual({each.stem.rpartition("-")[2] for each in before}, {f"{leader.member_id:x}"})
-        self.run_for(30.0)
+        self.run_for(2 * ALL_SHIPPED_S)
         self.assertEqual(self.segments(), before)
-        self.put(1, 1.0)
+        self.put_and_replicate()
         state = self.state()
         for station in (leader, self.followers()[0]):  # the last member has no leader
             self.crash(station)
-        self.run_for(13.0)
+        self.run_for(ALL_SHIPPED_S - APPLIED_S)
         self.assertEqual(self.restored(), state)
 
     def test_membership_changes(self) -> None:
@@ -81,19 +92,19 @@ class ShippingTests(ShippingCase):
         leader.member.lifecycle.wake()
         self.until(lambda: len(leader.member.cluster.membership.members) == 2)
         self.done(leader.put_v2(b"/1/k"))
-        self.run_for(11.0)
+        self.run_for(LEADER_SHIPPED_S)
         self.assertEqual(self.restored(), self.state())
 
     @slow
     def test_missing_and_damaged_objects(self) -> None:
         """Each is named, and the moments before it can still be restored."""
         self.started(1)
-        self.put(1, 11.0)
-        self.put(1)
+        self.put_and_ship()
+        self.put()
         time, state = self.now(), self.state()
-        self.put(1, 11.0)
-        self.put(1, 11.0)
-        self.put(1, 11.0)
+        self.put_and_ship()
+        self.put_and_ship()
+        self.put_and_ship()
         *_, other, piece, _ = self.segments()
         content = piece.read_bytes()
         flipped = content[:-12] + bytes([content[-12] ^ 1]) + content[-11:]
@@ -113,19 +124,19 @@ class ShippingTests(ShippingCase):
     def test_restarts(self) -> None:
         """The last changes are shipped at a stop, or else after the next start."""
         alone = self.started(1)
-        self.put(1)
+        self.put()
         state = self.state()
         self.stop(alone)
         self.assertEqual(self.restored(), state)
         self.restart(alone)
-        self.put(1, 1.0)
+        self.put_and_replicate()
         time, state = self.now(), self.state()
-        self.put(1, 1.0)
+        self.put_and_replicate()
         last_time, last_state = self.now(), self.state()
-        self.run_for(2.0)
+        self.run_for(2.0)  # The crash comes clearly after the last moment, but before any shipping.
         self.crash(alone)
         self.restart(alone)
-        self.put(1, 11.0)
+        self.put_and_ship()
         self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))
         self.assertEqual((self.restored("--at", time), self.restored("--at", last_time)), (state, last_state))
 
@@ -134,23 +145,24 @@ class ShippingTests(ShippingCase):
         """The backups have the time of the other two."""
         leader = self.started()
         leader.member.state.cluster_clock.wall_s = lambda: self.clock.seconds() + 60
-        self.put(1, 1.0)
+        self.put_and_replicate()
         time, state = self.now(), self.state()
-        self.put(1, 14.0)
+        self.put()
+        self.run_for(ALL_SHIPPED_S)
         self.assertEqual(self.restored("--at", time), state)
 
     def test_a_restart_keeps_exact_times(self) -> None:
         """A log that begins before the oldest piece is not shipped again, which would hide the times of changes."""
         alone = self.started(1, backup_every="20s", backup_keep="1")
         for _ in range(4):
-            self.put(1, 11.0)
-        self.run_for(21 - self.clock.seconds() % 20)
-        self.put(1)
+            self.put_and_ship()
+        self.run_for(21 - self.clock.seconds() % 20)  # The next snapshot is taken, and older segments are deleted.
+        self.put()
         time, state = self.now(), self.state()
-        self.put(1)
+        self.put()
         self.stop(alone)
         self.restart(alone)
-        self.put(1, 12.0)
+        self.put_and_ship()
         self.assertEqual(self.restored("--at", time), state)
 
     @slow
@@ -164,14 +176,17 @@ class ShippingTests(ShippingCase):
         self.done(self.leader().propose(level_entry(2, "f" * 16)))
         for station in self.running():
             self.ship(station)
-        self.put(1, 15.0)
+        self.put()
+        self.run_for(ALL_SHIPPED_S)
         late = self.followers()[0]
         self.stop(late)
-        self.put(1, 1.0)
+        self.put_and_replicate()
         time, state = self.now(), self.state()
-        self.put(1, 20.0)
+        self.put()
+        self.run_for(ALL_SHIPPED_S)
         self.restart(late)
-        self.put(1, 14.0)
+        self.put()
+        self.run_for(ALL_SHIPPED_S)
         for store in stores:
             self.store = store
             self.assertEqual(self.restored(), self.state())
@@ -188,24 +203,24 @@ class ShippingTests(ShippingCase):
             (alone,) = self.cluster(1, backup_dir=str(self.store), **OPTIONS)
             self.done(self.leader().propose(InternalRaftRequest(cluster_version_set={"ver": version})))
             self.ship(alone)
-            self.run_for(1.0)
+            self.run_for(FIRST_SNAPSHOT_S)
             operations = [{"request_put": {"key": b"k"}}, {"request_range": {"key": b"k", "revision": 99}}]
             self.done(alone.propose(InternalRaftRequest(txn={"success": operations})))
-            self.run_for(11.0)
+            self.run_for(LEADER_SHIPPED_S)
             series = alone.member.state.applier.series
             self.assertEqual(self.restored("--series", series)["revisions"][0], revision)
             self.stop(alone)
-            self.run_for(1.0)
+            self.run_for(PAUSE_S)
 
     @slow
     def test_another_history(self) -> None:
         """A member that has gone back in time begins a new series, and both histories can be restored."""
         self.started(1)
-        self.put(3, 11.0)
+        self.put_and_ship(3)
         time, state = self.now(), self.state()
         (old,) = self.spans()
         self.stop(self.leader())
-        self.run_for(5.0)
+        self.run_for(PAUSE_S)
         for name, count in (("behind", 0), ("ahead", 4)):
             self.directory = Path(self.mktemp()) / name
             (alone,) = self.cluster(1, backup_dir=str(self.store), **OPTIONS)
@@ -213,13 +228,13 @@ class ShippingTests(ShippingCase):
             self.done(alone.propose(level_entry(1, old["series"])))
             self.put(count)
             self.ship(alone)
-            self.put(1, 12.0)
+            self.put_and_ship()
             self.assertNotEqual(applier.series, old["series"])
-            self.put(1, 12.0)
+            self.put_and_ship()
             # The first one has taken the place of the original, but the second one has only that as its parent, too.
             self.assertEqual(self.restored(*(("--series", applier.series) if count else ())), self.state())
             self.stop(alone)
-            self.run_for(5.0)
+            self.run_for(PAUSE_S)
         self.assertEqual(self.restored("--at", time), state)
         self.assertIn("--series", self.refused("--rev", "2"))
         self.assertEqual(self.refused().count("--series"), 2)
@@ -228,9 +243,9 @@ class ShippingTests(ShippingCase):
     def test_a_change_of_the_series(self) -> None:
         """If the log goes on under another series, the newest moment is in that one."""
         leader = self.started(1)
-        self.put(1, 11.0)
+        self.put_and_ship()
         self.done(leader.propose(level_entry(2, "f" * 16)))
-        self.put(1, 12.0)
+        self.put_and_ship()
         self.assertEqual((self.restored(), len(self.spans())), (self.state(), 2))
 
     def test_a_series_replaced_during_a_backup_can_be_restored(self) -> None:
@@ -241,7 +256,7 @@ class ShippingTests(ShippingCase):
         leader = self.started(1, backup_every="1m")
         _, backup, _ = self.tasks[leader.member_id]
         backup.worker.held = True
-        self.run_for(61.0)
+        self.run_for(61.0)  # The next backup begins, and hangs.
         self.done(leader.propose(level_entry(2, "f" * 16)), leader.put(b"k"))
         backup.worker.release()
         self.until(lambda: list(self.store.glob(f"*{'f' * 16}.db")))
@@ -250,14 +265,14 @@ class ShippingTests(ShippingCase):
     def test_an_empty_member_in_the_same_place(self) -> None:
         """Each command lists both series. On a terminal, it asks."""
         self.started(1)
-        self.put(3, 11.0)
+        self.put_and_ship(3)
         state, (old,) = self.state(), self.spans()
         self.stop(self.leader())
         self.directory = Path(self.mktemp())
         self.cluster(1, backup_dir=str(self.store), **OPTIONS)
         self.done(self.leader().propose(level_entry(2, "f" * 16)))
         self.ship(self.leader())
-        self.run_for(2.0)
+        self.run_for(FIRST_SNAPSHOT_S)
         for text in (self.refused(), str(self.tkv("status").exception)):
             self.assertEqual(re.findall(r"--series (\w+)", text), [old["series"], "f" * 16])
         self.assertEqual(self.tkv("status", "--series", old["series"]).exit_code, 0)
@@ -268,7 +283,7 @@ class ShippingTests(ShippingCase):
     def test_a_restored_member_knows_its_parent(self) -> None:
         """A restored member records its parent series in the location, so that the next restore need not ask."""
         self.started(1)
-        self.put(3, 11.0)
+        self.put_and_ship(3)
         (old,) = self.spans()
         self.stop(self.leader())
         self.restored()
@@ -282,13 +297,13 @@ class ShippingTests(ShippingCase):
         self.done(self.leader().propose(level_entry(2, "f" * 16)))
         state = self.state()
         self.ship(alone)
-        self.run_for(2.0)
+        self.run_for(FIRST_SNAPSHOT_S)
         self.assertEqual((int(last), self.restored()), (old["to"]["index"], state))
 
     def test_the_distance_is_shown(self) -> None:
         """The command says how long before the requested time the backups end."""
         self.started(1)
-        self.put(1, 11.0)
+        self.put_and_ship()
         later = datetime.fromtimestamp(self.clock.seconds() + 3 * 3600, UTC)
         self.assertIn("3h before", self.restore("--at", later.isoformat()).output)
 
@@ -296,20 +311,22 @@ class ShippingTests(ShippingCase):
     def test_an_entry_is_not_restored_before_its_commit(self) -> None:
         """An entry that is committed after a restart is not restored for the time when only one member's log had it."""
         leader = self.started()
-        self.put(1, 14.0)
+        self.put()
+        self.run_for(ALL_SHIPPED_S)
         state, followers = self.state(), self.followers()
         for station in followers:
             self.crash(station)
         leader.put(b"late")
-        self.run_for(0.2)
+        self.run_for(0.2)  # The leader writes the entry to its log.
         self.crash(leader)
         for path in self.directory.rglob("*.wal"):
             os.utime(path, (self.clock.seconds(),) * 2)
-        self.run_for(5.0)
+        self.run_for(PAUSE_S)
         time = self.now()
         self.restart(leader)
         self.start(followers[0])
-        self.run_for(25.0)
+        self.leader()
+        self.run_for(ALL_SHIPPED_S)
         self.assertNotEqual(self.restored(), state)
         earlier, _ = re.findall(r"--index (\d+)", self.refused("--at", time))
         self.assertEqual(self.restored("--index", earlier), state)
@@ -317,17 +334,17 @@ class ShippingTests(ShippingCase):
     def test_no_snapshot_in_another_history(self) -> None:
         """A member that has gone back in time writes no snapshot before it has a series of its own."""
         self.started(1)
-        self.put(5, 11.0)
+        self.put_and_ship(5)
         state, (old,) = self.state(), self.spans()
         self.stop(self.leader())
-        self.run_for(25.0)
+        self.run_for(25.0)  # The next member finds that its snapshot is overdue.
         self.directory = Path(self.mktemp())
         (alone,) = self.cluster(1, backup_dir=str(self.store), backup_every="20s", **OPTIONS)
         self.done(self.leader().propose(level_entry(2, old["series"])))
         self.put(2)
         backup = tasks_of(alone).backup  # it is quicker than the shipper
         backup.startService()
-        self.run_for(2.0)
+        self.run_for(FIRST_SNAPSHOT_S)
         backup.stopService()
         self.assertEqual((self.spans(), self.restored()), ([old], state))
 
@@ -335,7 +352,7 @@ class ShippingTests(ShippingCase):
     def test_different_moments_are_different_clusters(self) -> None:
         """Members that were restored to different moments by mistake cannot form a cluster."""
         self.started(1)
-        self.put(2, 11.0)
+        self.put_and_ship(2)
         ids = []
         for revision in "233":
             self.restored("--rev", revision)
@@ -349,7 +366,7 @@ class ShippingTests(ShippingCase):
         leader = self.started(1)
         self.done(leader.propose(InternalRaftRequest(authenticate={"name": "root", "simple_token": "the-token"})))
         self.done(leader.put(b"k", b"\xa2\x3f looks like a login"))
-        self.run_for(11.0)
+        self.run_for(LEADER_SHIPPED_S)
         content = b"".join(gzip.decompress(each.read_bytes()) for each in self.segments())
         self.assertEqual((b"the-token" in content, b"like a login" in content), (False, True))
 
@@ -359,18 +376,18 @@ class ShippingTests(ShippingCase):
         The earlier release's snapshots have no base.
         """
         self.started(1, backup_every="2m")
-        self.put(1, 11.0)
+        self.put_and_ship()
         for base in self.store.glob("changes/*/base-*"):
             base.unlink()
-        self.run_for(7.0)
-        self.put(1, 11.0)
+        self.run_for(7.0)  # The member checks its backups every 6 s, and finds no base.
+        self.put_and_ship()
         self.assertEqual(self.restored(), self.state())
 
     def test_old_changes_are_deleted(self) -> None:
         """The changes before the oldest snapshot go with the older snapshots, and the rest is one span."""
         self.started(1, backup_every="20s", backup_keep="2")
         for _ in range(12):
-            self.put(1, 11.0)
+            self.put_and_ship()
         self.assertLessEqual(len(list(self.store.glob("changes/*/*"))), 2 + 5)
         self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))
 
@@ -428,7 +445,7 @@ class MemoryBackupStoreTests(WiredCase):
         began_s = self.clock.seconds()
         self.put(40)
         self.assertLess(self.clock.seconds() - began_s, shipper.CHECK_S)
-        self.run_for(11.0)
+        self.run_for(LEADER_SHIPPED_S)
         self.assertEqual(len(recovery_windows(self.archive)), 1)
         for index in list(self.states)[::13]:
             self.assert_restores(index)
@@ -446,7 +463,7 @@ class MemoryBackupStoreTests(WiredCase):
         self.put(40)
         self.assertGreater(self.shipper.backlog.size_bytes, 0.9 * backlog.MAX_BYTES)
         thread.release()
-        self.run_for(11.0)
+        self.run_for(LEADER_SHIPPED_S)
         self.assertEqual(self.shipper.backlog.size_bytes, 0)
         self.assert_restores(written - 2)
         self.assert_restores(max(self.states))
@@ -457,10 +474,10 @@ class MemoryBackupStoreTests(WiredCase):
         self.store.is_down = True
         with capturedLogs() as events:
             self.put(10)
-            self.run_for(2 * shipper.RETRY_S + 1.5)
+            self.run_for(2 * (shipper.RETRY_S + shipper.CHECK_S) + shipper.CHECK_S)  # Two retries, each at a check.
         _, failures = (each.samples[0].value for each in self.shipper.collect())
         errors = [each for each in events if each["log_level"] is LogLevel.error]
         self.assertEqual((failures, len(errors)), (3, 1))
         self.store.is_down = False
-        self.run_for(11.0)
+        self.run_for(LEADER_SHIPPED_S)
         self.assert_restores(max(self.states))
