@@ -189,8 +189,15 @@ class FlowTests(SynchronousTestCase):
     def test_connection_credit_comes_in_large_pieces(self) -> None:
         """Credit for the connection is given when half of the window is used, not for each message."""
         client = H2Client(HTTP2Limits(connection_window_bytes=100_000))
+        message = put_bytes(value=bytes(1000))
+        size_bytes = len(framed(message))
+        credits = []
         for _ in range(200):
-            self.assertEqual(client.request(PUT, put_bytes(value=bytes(1000))).status, (0, ""))
+            left_bytes = client.h2.outbound_flow_control_window - size_bytes
+            self.assertEqual(client.request(PUT, message).status, (0, ""))
+            if credit := client.h2.outbound_flow_control_window - left_bytes:
+                credits.append(credit)
+        self.assertEqual(credits, [50 * size_bytes] * 4)  # Half of the window is used after 50 messages.
 
     def test_window_overrun(self) -> None:
         """Exceeding a stream's window resets the stream; exceeding the connection's window closes it."""

@@ -49,6 +49,22 @@ class WatchGroupsTests(SynchronousTestCase):
                 watch = Idle(options, 0)
                 self.assertEqual(self.matched(groups_of(watch)), [] if expected is None else [([watch], expected)])
 
+    def test_ranges(self) -> None:
+        """Each watched range is listed once, and that of a single key ends directly after it."""
+        groups = groups_of(
+            Idle(WatchOptions(b"k", b""), 0),
+            Idle(WatchOptions(b"k", b"", deletes=False), 0),
+            Idle(WatchOptions(b"a", b"c"), 0),
+            Idle(WatchOptions(b"x", b"\0"), 0),
+        )
+        self.assertEqual(groups.ranges(limit=4), {(b"k", b"k\0"), (b"a", b"c"), (b"x", b"\0")})
+
+    def test_no_ranges_for_too_many_groups(self) -> None:
+        """The limit counts groups, not watches. Above it, no range is listed, because a part would hide events."""
+        groups = groups_of(*(Idle(WatchOptions(key, b"z"), 0) for key in (b"a", b"a", b"b")))
+        self.assertEqual(groups.ranges(limit=2), {(b"a", b"z"), (b"b", b"z")})
+        self.assertEqual(groups.ranges(limit=1), set())
+
     def test_equal_watches_share_a_group(self) -> None:
         """Watches with the same options are matched together, until the last one is removed."""
         first, second, other = (Idle(WatchOptions(key, b""), 0) for key in (b"k", b"k", b"other"))
