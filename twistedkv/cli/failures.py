@@ -1,6 +1,8 @@
 """Reports a command's failure with etcdctl's exit status and a one-line error."""
 
+import os
 import re
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
@@ -131,3 +133,17 @@ def hint(text: str, settings: GlobalSettings, action: str = "") -> str:
     if text == BAD_FORMAT:
         return f"supported formats: {', '.join(FORMATS)}"
     return ""
+
+
+def is_root() -> bool:
+    return sys.platform != "win32" and os.geteuid() == 0
+
+
+def sudo() -> list[str]:
+    """What this user has to type before a command for root. Root needs no sudo, and its machine may have none."""
+    is_run_by_sudo = os.path.basename(sys.argv[0]) in os.environ.get("SUDO_COMMAND", "")
+    return [] if is_root() and not is_run_by_sudo else ["sudo"]
+
+
+def as_root(command: str) -> str:
+    return " ".join([*sudo(), command])

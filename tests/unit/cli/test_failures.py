@@ -1,8 +1,11 @@
 """What a command adds to an error."""
 
+import os
+import sys
+
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.cli.failures import hint
+from twistedkv.cli.failures import hint, sudo
 from twistedkv.cli.options import GlobalSettings
 from twistedkv.errors import (
     AuthFailedError,
@@ -14,6 +17,21 @@ from twistedkv.errors import (
     UnhealthyError,
     UserEmptyError,
 )
+
+
+class SudoTests(SynchronousTestCase):
+    def test_only_for_those_who_need_it(self) -> None:
+        """Root in its own shell does not. Someone who has typed `sudo tkv` does."""
+        self.patch(sys, "argv", ["/usr/local/bin/tkv"])
+        for user_id, variables, expected in (
+            (1000, {}, ["sudo"]),
+            (0, {"SUDO_COMMAND": "/usr/local/bin/tkv setup"}, ["sudo"]),
+            (0, {"SUDO_COMMAND": "/bin/bash"}, []),
+            (0, {}, []),
+        ):
+            self.patch(os, "geteuid", lambda user_id=user_id: user_id)
+            self.patch(os, "environ", variables)
+            self.assertEqual(sudo(), expected)
 
 
 class HintTests(SynchronousTestCase):

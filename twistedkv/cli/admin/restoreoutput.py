@@ -14,7 +14,7 @@ from twistedkv.app.hints import tkv
 from twistedkv.app.restore import BackupSource, RestoreRequest, RestoreResult, VerifyResult, restore, verify
 from twistedkv.app.restore.report import outcome_lines, restore_lines, root_login_lines
 from twistedkv.cli.admin.restorepoints import asking_if_ambiguous
-from twistedkv.cli.failures import CommandError
+from twistedkv.cli.failures import CommandError, sudo
 from twistedkv.cli.memberoptions import config_file, member_settings, taken_settings
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.terminal import progress
@@ -88,7 +88,7 @@ def _saved_s(name: str) -> float:
 def _start_command(config: Config, options: Mapping[str, str], backup_dir: str) -> list[str]:
     is_for_setup = config.data_dir == layout.DATA_DIRECTORY and Path(config.encryption_key_file) == layout.KEY_FILE
     if is_for_setup and "address" in options and "storage" not in options:
-        words = ["sudo", *tkv(), "setup", f"--name={config.name}", f"--address={options['address']}"]
+        words = [*sudo(), *tkv(), "setup", f"--name={config.name}", f"--address={options['address']}"]
         return [*words, f"--backup-dir={backup_dir}"] if backup_dir else words
     words = ["twistedkv", f"--name={config.name}", f"--data-dir={config.data_dir}"]
     if config_file():

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from twistedkv.cli.command import Command
-from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.failures import CommandError, ExitStatus, as_root
 from twistedkv.cli.options import ANY_PATH
 from twistedkv.client.config.profiles import LOCAL
 from twistedkv.files import layout
@@ -127,11 +127,12 @@ def _summary(member: MemberSetup, was_running: bool) -> Iterator[str]:
     yield f"Member {config.name} is running at {config.advertise_client_urls[0]}."
     yield f"Its data is in {without_password(config.storage)}."
     if was_running:
-        yield "If you have changed its options or upgraded twistedkv, run: sudo systemctl restart twistedkv"
+        yield f"If you have changed its options or upgraded twistedkv, run: {as_root('systemctl restart twistedkv')}"
         return
     if (profile := load_profiles().current) != LOCAL:
-        yield f"root's default profile is {profile}. To use this member instead, run: sudo tkv profile use {LOCAL}"
+        command = as_root(f"tkv profile use {LOCAL}")
+        yield f"root's default profile is {profile}. To use this member instead, run: {command}"
     if not config.join:
         yield f"Keep a copy of {layout.SHARED_DIRECTORY} in a safe place. Without its key, you cannot restore a backup."
-    yield "To add another member, run: sudo tkv member invite NAME"
-    yield "To check the cluster, run: sudo tkv doctor --production"
+    yield f"To add another member, run: {as_root('tkv member invite NAME')}"
+    yield f"To check the cluster, run: {as_root('tkv doctor --production')}"

@@ -9,7 +9,7 @@ from twistedkv.app.restore import BackupSource
 from twistedkv.app.restore.savedkeys import NotSavedError, SavedKeys, read_saved_keys
 from twistedkv.cli.admin.restorepoints import asking_if_ambiguous
 from twistedkv.cli.admin.snapshotfiles import file_errors, keyring_from
-from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.failures import CommandError, ExitStatus, is_root
 from twistedkv.cli.keyspace.revisions import Point
 from twistedkv.cli.signals import unwinding_on_signals
 from twistedkv.cli.terminal import progress
@@ -65,7 +65,8 @@ def _with_hints(name: str) -> Iterator[None]:
         raise CommandError(str(error), hint=hint) from None
     except BackupError as error:
         if isinstance(error.__cause__, PermissionError):
-            hint = "only the member's user can read its backups; run this command as that user, or with sudo"
+            hint = "only the member's user can read its backups; run this command as that user"
+            hint += ", because a file server may not trust root (root_squash)" if is_root() else ", or with sudo"
             raise CommandError(f"cannot read {name}: permission denied", hint=hint) from None
         if "--index" in str(error):
             hint = "--index is an option of `tkv snapshot restore`; here, pass a revision to --to"

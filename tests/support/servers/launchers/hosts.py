@@ -24,7 +24,7 @@ TIMEOUT_S: Final = 180
 _PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _ENTRY_POINTS: Final = {"tkv": "twistedkv.cli.main", "twistedkv": "twistedkv.app.main"}
 _STAND_INS: Final = {
-    "sudo": f'#!/bin/sh\nexec env -i PATH={_PATH} HOME=/root "$@"\n',
+    "sudo": f'#!/bin/sh\nexec env -i PATH={_PATH} HOME=/root SUDO_COMMAND="$*" "$@"\n',
     "journalctl": '#!/bin/sh\n[ "$1" = --sync ] || cat /run/journal\n',
     "systemctl": f"#!{PYTHON} -I\n{Path(__file__).with_name('systemctl.py').read_text()}",
 }
