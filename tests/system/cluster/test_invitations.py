@@ -356,9 +356,10 @@ class AddressTests(_Case):
             member.start()
         members[1].kill9()
         admin = (f"--endpoints=https://{self.first.address}", *_flags(self.first.pki))
-        printed = self.attempt(*admin, "member", "replace", "c", "--timeout=0s").stderr.decode()
-        self.assertNotIn("ETCD_", printed)
-        self.assertIn("--join tkv1", printed)
+        ended = self.attempt(*admin, "member", "replace", "c", "--timeout=0s")
+        self.assertNotRegex(ended.stderr.decode(), "ETCD_|tkv1")
+        printed = ended.stdout.decode()
+        self.assertRegex(printed, r"\Atwistedkv --join tkv1.*\n\Z")
         (token,) = [word for word in printed.split() if word.startswith("tkv1")]
         (place,) = [each for each in self.admin("member", "list").splitlines() if "unstarted" in each]
         (new := self.member("new", f"--join={token}")).start()

@@ -15,7 +15,7 @@ from twistedkv.admin.users.invitations import is_only_local, issue_invitation
 from twistedkv.cli.admin.clustercerts import explaining_etcd, say
 from twistedkv.cli.command import Command
 from twistedkv.cli.encoding import key_bytes
-from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
+from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error, as_root
 from twistedkv.cli.options import WholeSeconds
 from twistedkv.cli.output import show
 from twistedkv.cli.session import connected
@@ -44,7 +44,7 @@ class JoinInstructions(NamedTuple):
     """How to start a new member like the existing ones."""
 
     note: str = ""  # What the administrator has to do first, or to add to the command.
-    command: tuple[str, ...] = ("twistedkv",)  # The words before --join.
+    command: str = "twistedkv"  # The part of the command line before --join.
 
 
 async def join_instructions(channel: Channel, name: str) -> JoinInstructions:
@@ -74,7 +74,7 @@ def _instructions_for_setup(*, has_database_server: bool) -> JoinInstructions:
     The new machine probably has twistedkv at the same path as this member, or else at the path that the manual uses.
     """
     shared, here = layout.SHARED_DIRECTORY, Path(sysconfig.get_path("scripts"), "tkv")
-    tar = f"sudo tar -C {shared.parent}"
+    tar = as_root(f"tar -C {shared.parent}")
     lines = [
         f"First copy {shared}, which has the options and the encryption key, from a member to the new machine:",
         f"  {tar} -cf - {shared.name} | ssh HOST {tar} -xf -",
@@ -82,7 +82,12 @@ def _instructions_for_setup(*, has_database_server: bool) -> JoinInstructions:
     if has_database_server:
         lines.append("Add --storage with an empty database to the command below, or the new member uses SQLite.")
     program = str(here) if shared.exists() else "/opt/twistedkv/bin/tkv"
-    return JoinInstructions("\n".join(lines), ("sudo", program, "setup"))
+    return JoinInstructions("\n".join(lines), as_root(f"{shlex.quote(program)} setup"))
+
+
+def show_command(line: str, token: str) -> None:
+    """Print the command that redeems an invitation on standard output."""
+    show(None, [line], {"token": token, "command": line})
 
 
 def _show_line(invitation: pb.Invitation, line: str, where: str) -> None:
@@ -91,7 +96,7 @@ def _show_line(invitation: pb.Invitation, line: str, where: str) -> None:
     token = InvitationToken(invitation).text
     limit = " and before the access ends" if invitation.access_ends else ""
     say(f"Run this {where}. It works once, within an hour{limit}; keep it secret until then.")
-    show(None, [line.format(token)], {"token": token})
+    show_command(line.format(token), token)
 
 
 @click.command("invite", cls=Command, example="member invite b")
@@ -124,7 +129,7 @@ async def invite_member(channel: Channel, name: str, replica: bool, local: bool)
     instructions = await join_instructions(channel, name)
     if instructions.note:
         say(instructions.note)
-    line = f"{shlex.join(instructions.command)} --join {{}}" + (" --replica" if replica else "")
+    line = f"{instructions.command} --join {{}}" + (" --replica" if replica else "")
     where = "with ports of its own, such as those of --address=127.0.0.2" if local else f"on the machine of {name}"
     _show_line(invitation, line, where)
 

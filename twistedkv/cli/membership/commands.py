@@ -2,7 +2,7 @@
 
 As in etcdctl, each command except ``replace`` sends one request for a change, and leaves the checks to the server.
 Only ``add`` checks the name itself, because its request has none, and the quorum, which the server lets a single member
-lose. Standard output is that of etcdctl; all else goes to standard error.
+lose. Standard output is that of etcdctl, or an invitation as from ``invite``; all else goes to standard error.
 """
 
 import re
@@ -17,11 +17,12 @@ from google.protobuf.message import Message
 
 from twistedkv.cli.admin.invitations import invite_member
 from twistedkv.cli.arguments import consistency_option, exact_arguments, no_arguments, parse_hex_id
-from twistedkv.cli.command import Group
+from twistedkv.cli.command import Group, current_settings
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.membership.joining import JoinOffer, offer_to_join
 from twistedkv.cli.membership.views import (
     added_lines,
+    changed_line,
     show_added,
     show_changed,
     show_members,
@@ -220,7 +221,11 @@ def replace(arguments: tuple[str, ...], peer_urls: str, timeout_s: float) -> Non
     A member that is down is removed first. The new member may then have the same name and peer URLs, which is the
     default. The printed command then also works on a machine with another address. To resume after an interruption,
     repeat the command with --peer-urls.
+
+    As with `member invite`, the command that starts the new member is the only line on standard output.
     """
+    if (format_name := current_settings().write_out) not in ("simple", "json"):  # Fail before any member is removed.
+        raise CommandError(f"{format_name} not supported as output format", ExitStatus.BAD_FEATURE)
     if len(arguments) not in (1, 2):
         text = "member replace needs the ID or name of the old member, and perhaps the name of the new member"
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
@@ -229,17 +234,20 @@ def replace(arguments: tuple[str, ...], peer_urls: str, timeout_s: float) -> Non
     from twistedkv.admin.membership.replacement import ReplacementResult, replace_member, with_defaults
 
     report = partial(click.echo, err=True)
+    is_invited = False
 
     async def carry_out(channel: Channel) -> ReplacementResult:
         members = await _members(channel, linearizable=False)
         old_text, new_name, urls = with_defaults(members, arguments[0], "".join(arguments[1:]), given_urls)
 
         async def on_added(response: pb.MemberAddResponse) -> None:
+            nonlocal is_invited
             offer = await offer_to_join(channel, new_name, urls, promotes=True)
+            is_invited = offer.invitation is not None
             added, *variables = added_lines(response, new_name, ",".join(urls))
-            report(added if offer.invitation else "\n".join([added, *variables]))
+            report(added if is_invited else "\n".join([added, *variables]))
             is_inherited = any(set(member.peerURLs) == set(urls) for member in members)
-            offer.show(response.member, members, may_move=is_inherited)
+            offer.show(response.member, members, may_move=is_inherited, is_result=True)
             report(f"\nWaiting for {new_name} to start with an empty data directory")
 
         return await replace_member(
@@ -248,10 +256,11 @@ def replace(arguments: tuple[str, ...], peer_urls: str, timeout_s: float) -> Non
 
     with as_command_error(MembershipError):
         response, new, removed = run_connected(carry_out)
-    if removed is None:
-        show_changed(response, new.ID, "promoted in")
+    identity, change = (new.ID, "promoted in") if removed is None else (removed.ID, "removed from")
+    if is_invited:
+        report(changed_line(response, identity, change))
     else:
-        show_changed(response, removed.ID, "removed from")
+        show_changed(response, identity, change)
 
 
 @member.command("list", example="member list -w table")

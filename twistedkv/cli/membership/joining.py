@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from twistedkv.cli.admin.invitations import JoinInstructions, create_invitation, join_instructions
+from twistedkv.cli.admin.invitations import JoinInstructions, create_invitation, join_instructions, show_command
 from twistedkv.config.addresses import is_local
 from twistedkv.config.invitations import CLIENT_PORT, PEER_PORT, InvitationToken, urls_at
 from twistedkv.config.joining import is_to_vote
@@ -42,13 +42,15 @@ class JoinOffer:
         replica: bool = False,
         stays_learner: bool = False,
         may_move: bool = False,
+        is_result: bool = False,
     ) -> None:
-        """Print the command that starts the new member, or why there is none, on standard error.
+        """Print the command that starts the new member, or why there is none.
 
         Args:
             new: the member that has been added.
             members: their client ports are avoided, or reused if a member has the new one's peer URLs.
             may_move: the peer URLs are those of a former member, whose address the new machine need not have.
+            is_result: print the command on standard output. Everything else always goes to standard error.
         """
         if self.instructions.note:
             click.echo(f"\n{self.instructions.note}", err=True)
@@ -65,16 +67,20 @@ class JoinOffer:
         may_move = may_move and len(self.peer_urls) == 1 and not is_local(self.peer_urls[0])
         if may_move:
             self.invitation.address = self.peer_urls[0].host
-        words = [*self.instructions.command, "--join", InvitationToken(self.invitation).text]
-        words += ["--replica"] if replica else []
+        token = InvitationToken(self.invitation).text
+        words = ["--join", token, "--replica"] if replica else ["--join", token]
         words += port_options(self.peer_urls[0], members) if may_move else url_options(self.peer_urls, members)
         click.echo(
             f"\nRun this on the machine of {self.name}, with an empty data directory. It works once, within an hour; "
             "keep it secret until then. Only a member that already has certificates uses the variables of "
-            "`tkv member settings` instead.\n"
-            f"{shlex.join(words)}",
+            "`tkv member settings` instead.",
             err=True,
         )
+        line = f"{self.instructions.command} {shlex.join(words)}"
+        if is_result:
+            show_command(line, token)
+        else:
+            click.echo(line, err=True)
 
 
 async def offer_to_join(

@@ -45,8 +45,11 @@ def show_replica_start(peer_urls: str) -> None:
 
 def show_changed(response: MemberResponse, identity: int, change: str) -> None:
     """Print the response to a change of a member, such as "removed from"."""
-    text = f"Member {identity:16x} {change} cluster {response.header.cluster_id:16x}"
-    show(response, [text], _with_hex_ids(response))
+    show(response, [changed_line(response, identity, change)], _with_hex_ids(response))
+
+
+def changed_line(response: MemberResponse, identity: int, change: str) -> str:
+    return f"Member {identity:16x} {change} cluster {response.header.cluster_id:16x}"
 
 
 def added_lines(response: pb.MemberAddResponse, name: str, peer_urls: str, replica: bool = False) -> Iterable[str]:
