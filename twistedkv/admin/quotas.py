@@ -50,6 +50,12 @@ class QuotaUsage:
     only_warns: bool = False
     # The member with the highest use, if the limit applies per member and several members have answered.
     member: str = ""
+    elsewhere: float = 0  # The sum of the other members' use, if the limit applies per member.
+
+    @property
+    def total(self) -> float:
+        """The use in the whole cluster. A request counts only at the member that has received it from the client."""
+        return self.used + self.elsewhere
 
     @property
     def share(self) -> float:
@@ -252,7 +258,10 @@ def _subject(
             is_default = name in limits and name not in own_limits
             # A limit only warns if the quota that it comes from does.
             source = (default if is_default else own) or quota
-            yield QuotaUsage(name, used, limits.get(name), is_default, source.warn, member if is_named else "")
+            elsewhere = sum(amounts.values()) - used if name in PER_MEMBER else 0
+            yield QuotaUsage(
+                name, used, limits.get(name), is_default, source.warn, member if is_named else "", elsewhere
+            )
 
     found = list(usages())
     return QuotaSubject(

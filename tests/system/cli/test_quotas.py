@@ -43,7 +43,7 @@ class QuotaTests(CommandCase):
         self.assertEqual(self.completed("--user root:pw quota remove "), ["shop/"])
 
     def test_cluster(self) -> None:
-        """The list and doctor see what a user does at another member, and say which member they have not seen."""
+        """The list, top and doctor see what a user does at another member, and say which member they have not seen."""
         cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, TwistedkvProcess)
         cluster.start()
         self.server, second, third = cluster.members
@@ -54,5 +54,8 @@ class QuotaTests(CommandCase):
         (quota,) = self.tkv_json(*_ROOT, "quota", "list")["quotas"]
         self.assertEqual((quota["use"]["leases"], quota["refused"]), (1, 1))
         self.assertRegex(self.tkv(*_ROOT, "doctor"), 'warning .*"shop".*100%')
+        users = {each["user"]: each for each in self.tkv_json(*_ROOT, "top", "--users", "--count=1")}
+        self.assertEqual((users["shop"]["total"]["leases"], users["shop"]["refused"]), (1, 1))
         third.stop()
         until("m3 is missing", lambda: "m3" in "".join(self.tkv_json(*_ROOT, "quota", "list")["notes"]))
+        self.assertIn("m3", self.tkv(*_ROOT, "top", "--users", "--count=1"))

@@ -33,6 +33,7 @@ class MergeTests(SynchronousTestCase):
         answers = {"m1": shop(writes=30, leases=4, refused=1), "m2": shop(writes=60, leases=4, refused=2)}
         (user,) = merge(answers).subjects
         self.assertEqual([(each.used, each.member) for each in user.limited], [(60, "m2"), (4, "")])
+        self.assertEqual([each.total for each in user.limited], [90, 4])
         self.assertEqual(user.refused, 3)
 
     def test_default(self):

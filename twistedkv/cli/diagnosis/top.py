@@ -21,7 +21,7 @@ from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.listing import split_key
 from twistedkv.cli.options import Duration
 from twistedkv.cli.output import show, write_lines
-from twistedkv.cli.quotas.views import busiest_users, subject_value, user_lines
+from twistedkv.cli.quotas.views import busiest_users, show_notes, user_lines, user_value
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import is_rich, live, table_lines
 from twistedkv.client import methods
@@ -32,6 +32,7 @@ from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
+from twistedkv.text.printable import printable
 
 _WINDOW: Final = 10  # The rates are averaged over this many intervals.
 _MAX_ROWS: Final = 20  # This limit applies if there is no terminal.
@@ -92,7 +93,7 @@ class ChangeCounter:
 @separator_option
 @click.option("--interval", "interval_s", type=Duration(), default="1s", show_default=True, help="Update interval.")
 @click.option("--count", type=click.IntRange(min=1), help="Exit after this number of updates.")
-@click.option("--users", is_flag=True, help="Show each user's usage and limits on the member.")
+@click.option("--users", is_flag=True, help="Show each user's usage and limits.")
 @connected
 async def top(
     channel: Channel, prefix: str, depth: int, separator: str, interval_s: float, count: int | None, users: bool = False
@@ -101,8 +102,9 @@ async def top(
 
     Watches all keys that start with PREFIX, and groups them by their first levels.
 
-    With --users, it shows the requests, watches and leases of each user at the first member of --endpoints that
-    responds. Rates are averaged over the last few seconds.
+    With --users, it shows the requests, watches and leases of each user, added up over all members, and names
+    any member that does not respond. Rates are averaged over the last few seconds. Limits of rates and watches apply at
+    each member, so "90 (60 of 100 at b)" means 90 in total, of which the busiest member, b, has 60.
 
     \b
     Examples:
@@ -159,17 +161,19 @@ async def _follow_users(channel: Channel, interval_s: float, count: int | None) 
     is_enabled = False
     with live(otherwise=lambda lines: write_lines([*lines, ""])) as display:
         for shown in itertools.count(1):
-            report = await read_quotas(channel, ask_others=False)
+            report = await read_quotas(channel)
             users = busiest_users(report)
             is_enabled = is_enabled or await _has_authentication(channel)
             if not is_enabled:
                 hint = "`tkv top` shows the busiest keys; `tkv help security` shows how to enable authentication"
                 raise CommandError("authentication is disabled, so requests have no users", hint=hint)
             if current_settings().write_out == "simple":
-                rows = max(get_terminal_size().lines - 4, 1) if is_rich() else _MAX_ROWS
-                display(user_lines(users[:rows]) if users else ["No users yet."])
+                gaps = [printable(gap.encode()) for gap in report.gaps]
+                rows = max(get_terminal_size().lines - 4 - len(gaps), 1) if is_rich() else _MAX_ROWS
+                display([*(user_lines(users[:rows]) if users else ["No users yet."]), *gaps])
             else:
-                show(None, [], [subject_value(user) for user in users])
+                show(None, [], [user_value(user) for user in users])
+                show_notes(report.gaps)
             if shown == count:
                 return
             await deferLater(channel.reactor, max(interval_s, _MIN_INTERVAL_S))

@@ -58,11 +58,16 @@ def subject_value(subject: QuotaSubject) -> dict[str, object]:
     return value | ({"exempt": True} if subject.is_exempt else {})
 
 
+def user_value(user: QuotaSubject) -> dict[str, object]:
+    """A line of :func:`user_lines` for the format "json"."""
+    return subject_value(user) | {"total": {usage.name: round(usage.total, 1) for usage in user.usages}}
+
+
 def busiest_users(report: QuotaReport) -> list[QuotaSubject]:
     """The users, those with the most requests first."""
 
     def order(user: QuotaSubject) -> tuple[float, float]:
-        writes, reads, watches, _ = (usage.used for usage in user.usages)
+        writes, reads, watches, _ = (usage.total for usage in user.usages)
         return -writes - reads, -watches
 
     return sorted((subject for subject in report.subjects if subject.kind is QuotaKind.USER), key=order)
@@ -81,8 +86,12 @@ def user_lines(users: Sequence[QuotaSubject]) -> Iterator[str]:
 
 
 def _used_of_limit(usage: QuotaUsage) -> str:
-    used = usage.amount_text(usage.used)
-    return used if usage.limit is None else f"{used} of {usage.amount_text(usage.limit)}"
+    """The total use. A limit that applies per member is compared with the use at the busiest one."""
+    total = usage.amount_text(usage.total)
+    if usage.limit is None:
+        return total
+    share = f"{usage.amount_text(usage.used)} of {usage.amount_text(usage.limit)}"
+    return f"{total} ({share} at {printable(usage.member.encode())})" if usage.member else share
 
 
 def _name(subject: QuotaSubject) -> str:
