@@ -97,7 +97,7 @@ COMMANDS: Final = {
         may_be_abbreviated=False,  # `se` has always meant `service`, and `set` is a mistake for `put`.
     ),
     "login": LazyCommand("connections.login:login", "Save a connection and make it the default.", _SETUP),
-    "profile": LazyCommand("connections.login:profile", "List, select and remove saved connections.", _SETUP),
+    "profile": LazyCommand("connections.login:profile", "List, select, change and remove saved connections.", _SETUP),
     "certs": LazyCommand("admin.certs:certs", "List, renew and revoke certificates, or create them manually.", _SETUP),
     "cluster": LazyCommand("local:cluster", "Run a three-member test cluster on this machine.", _SETUP),
     "completion": LazyCommand("completion:completion", "Print a shell completion script.", _SETUP),

@@ -16,7 +16,7 @@ from tests import ROOT
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.cases.owncertificates import OwnCertificatesProcess
 from tests.support.servers.launchers.command import CommandProcess
-from tests.support.servers.launchers.processes import HANG_S, ServerProcess, TwistedkvProcess
+from tests.support.servers.launchers.processes import HANG_S, ServerProcess, TLSFiles, TwistedkvProcess
 from twistedkv.client.config.certificates import uses_tls
 
 
@@ -139,6 +139,21 @@ class ProfileTests(CommandCase):
         self.assertEqual([each["name"] for each in self.tkv_json("profile", "list")], ["local", "first", "second"])
         self.tkv("profile", "remove", "first")
         self.assertIn("there is no profile 'first'", self.refusal("profile", "use", "first", status=128))
+
+    def test_new_endpoints(self) -> None:
+        """A profile follows its cluster to other addresses, with the same certificates. An invalid URL is not saved."""
+        files = TLSFiles.make(self.directory / "pki")
+        old, new = (TwistedkvProcess(self.directory / name, files) for name in ("old", "new"))
+        for server in (old, new):
+            self.addCleanup(server.kill9)
+            server.start()
+        options = (f"--cacert={files.ca}", f"--cert={files.client_cert}", f"--key={files.client_key}")
+        self.tkv("login", old.endpoint, "--profile=prod", *options)
+        self.tkv("put", "site", "old")
+        self.tkv("profile", "set-endpoints", "prod", new.address)
+        for name, url in (("prod", "https://kv:x"), ("prod", ""), ("local", old.endpoint), ("test", old.endpoint)):
+            self.refusal("profile", "set-endpoints", name, url, status=128)
+        self.assertEqual(self.tkv("get", "site"), "")
 
 
 class DocumentedUserTests(CommandCase):

@@ -251,7 +251,7 @@ def _report_variables() -> None:
 
 @click.group(cls=Group)
 def profile() -> None:
-    """List, select and remove saved connections. `tkv login` creates them.
+    """List, select, change and remove saved connections. `tkv login` creates them.
 
     \b
     Examples:
@@ -286,6 +286,27 @@ def use(name: str) -> None:
     save_profiles(profiles)
     click.echo(f"Profile {name} is now the default.")
     _report_variables()
+
+
+@profile.command("set-endpoints", example="profile set-endpoints prod https://10.1.0.1:2379 https://10.1.0.2:2379")
+@click.argument("name")
+@click.argument("urls", metavar="URL...", nargs=-1, required=True)
+def set_endpoints(name: str, urls: tuple[str, ...]) -> None:
+    """Replace the endpoints of a saved connection, after its cluster has moved.
+
+    The profile keeps its certificates and its user. The command does not connect, so the new members need not be
+    running. As in `login`, a URL without a scheme uses https://.
+    """
+    if name == LOCAL:
+        raise CommandError(f"{LOCAL!r} is always the member on this machine", ExitStatus.BAD_ARGUMENTS)
+    endpoints = tuple(url if "://" in url else f"https://{url}" for text in urls for url in text.split(","))
+    with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
+        for url in endpoints:
+            Endpoint.parse(url)
+    profiles = load_profiles()
+    profiles.saved[name] = replace(get_profile(profiles, name), endpoints=endpoints)
+    save_profiles(profiles)
+    click.echo(f"Profile {name} now connects to {','.join(endpoints)}.")
 
 
 @profile.command("remove")

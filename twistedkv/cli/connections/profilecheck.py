@@ -29,7 +29,7 @@ def check_replaceable(
         return
     old_ids = authority_ids_of(old)
     if _addresses(old.endpoints).isdisjoint(_addresses(endpoints)):
-        difference = f"at {','.join(old.endpoints)}"
+        difference = f"at {','.join(old.endpoints)} (if it has moved, run `tkv profile set-endpoints {name} URL`)"
     elif old_ids and authority_ids and old_ids.isdisjoint(authority_ids):
         difference = f"with another CA, in {old.cacert}"
     else:
