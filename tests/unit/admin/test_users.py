@@ -4,8 +4,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.admin.users.creation import NewUser
-from twistedkv.admin.users.roles import delete_user, grant_permission
-from twistedkv.admin.users.teams import team_grants
+from twistedkv.admin.users.roles import MARK, delete_user, grant_permission
+from twistedkv.admin.users.teams import summarize, team_grants
 from twistedkv.agent.supervisor.restarts import RESTARTS, group_of
 from twistedkv.errors import KVError, NoSpaceError
 from twistedkv.pb import methods
@@ -17,6 +17,37 @@ from twistedkv.protocols.rpc import ServerMethod
 from twistedkv.server.replies import replying
 
 READ, WRITE, READWRITE = Permission.READ, Permission.WRITE, Permission.READWRITE
+
+
+class SummaryTests(SynchronousTestCase):
+    def permissions(self, prefixes, services, **options):
+        grants = team_grants(prefixes, services, **options)
+        return [MARK, *(Permission(permType=each.kind, key=each.keys[0], range_end=each.keys[1]) for each in grants)]
+
+    def test_what_was_asked_for(self):
+        """Nothing else is left of the permissions of prefixes and services."""
+        found = summarize(self.permissions(["teams/shop", "shop:", "consul/agents/n1/"], ["web"]))
+        prefixes = [("Prefix", name) for name in (b"consul/agents/n1/", b"shop:", b"teams/shop/")]
+        self.assertEqual(found, ([*prefixes, ("Service", b"web")], []))
+        found = summarize(self.permissions(["a/"], [], is_read_only=True))
+        self.assertEqual(found, ([("Read-only prefix", b"a/")], []))
+
+    def test_other_permissions(self):
+        """They stay, also if they resemble those of a team."""
+        others = [
+            Permission(permType=READWRITE, key=b"b/", range_end=b"b0"),
+            Permission(permType=READWRITE, key=b"a/", range_end=b"z"),
+            Permission(permType=WRITE, key=b"services/", range_end=b"services0"),
+            Permission(key=b"\xff"),
+        ]
+        self.assertEqual(summarize([*self.permissions(["a/"], []), *others]), ([("Prefix", b"a/")], others))
+
+    def test_revoked_permission(self):
+        """A service that has lost one of its permissions is not shown as complete."""
+        permissions = self.permissions([], ["web"])
+        for index in range(1, len(permissions)):
+            left = permissions[:index] + permissions[index + 1 :]
+            self.assertEqual(summarize(left), ([], left))
 
 
 class GrantTests(SynchronousTestCase):

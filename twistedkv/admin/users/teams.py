@@ -1,9 +1,11 @@
 """The permissions that a team needs for its prefixes and services."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
+from twistedkv.admin.users.roles import MARK
 from twistedkv.agent.supervisor.restarts import RESTARTS, group_of
 from twistedkv.client.discovery.instances import SERVICES, prefix_of
 from twistedkv.client.discovery.nodes import AGENTS, NODES
@@ -58,6 +60,32 @@ def team_grants(prefixes: Sequence[str], services: Sequence[str], *, is_read_onl
     if grants:
         grants += [TeamGrant(prefix, "finding all services", Permission.READ) for prefix in _DISCOVERY]
     return list(dict.fromkeys(grants))
+
+
+def summarize(permissions: Sequence[Permission]) -> tuple[list[tuple[str, bytes]], list[Permission]]:
+    """The reverse of :func:`team_grants`.
+
+    Returns:
+        The kind and the name of each prefix and service whose permissions are all there, and the other permissions.
+    """
+    held = {(perm.key, perm.range_end, perm.permType) for perm in permissions}
+    explained = {(MARK.key, MARK.range_end, MARK.permType)}
+    found = []
+    for perm in permissions:
+        with suppress(ValueError):  # A team cannot have such a prefix or service.
+            if perm.key.startswith(SERVICES):
+                kind, name = "Service", perm.key.removeprefix(SERVICES).removesuffix(b"/")
+                grants = team_grants([], [name.decode()])
+            else:
+                is_read_only = perm.permType == Permission.READ
+                kind, name = "Read-only prefix" if is_read_only else "Prefix", perm.key
+                grants = team_grants([name.decode()], [], is_read_only=is_read_only)
+            needed = [(*grant.keys, grant.kind) for grant in grants]
+            if needed[0] == (perm.key, perm.range_end, perm.permType) and held.issuperset(needed):
+                found.append((kind, name))
+                explained.update(needed)
+    others = [perm for perm in permissions if not found or (perm.key, perm.range_end, perm.permType) not in explained]
+    return sorted(found), others
 
 
 def _prefix_grants(text: str) -> Iterator[TeamGrant]:

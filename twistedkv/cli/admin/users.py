@@ -193,7 +193,11 @@ async def _get_role(channel: Channel, name: str) -> pb.AuthRoleGetResponse:
 @exact_arguments("", "user list command requires no arguments")
 @click.option("--detail", is_flag=True, help="Also show the roles of each user, and their permissions.")
 def list_users(detail: bool) -> None:
-    """List all users."""
+    """List all users.
+
+    With --detail, the permissions from a --prefix or --service of `user invite` or `user add` are shown as one line.
+    `tkv role get` and `-w json` show each permission.
+    """
     if detail:
         _list_users_in_detail()
     else:
@@ -216,13 +220,18 @@ async def _list_users_in_detail(channel: Channel) -> None:
 
 
 def _user_lines(users: Mapping[str, Mapping[str, pb.AuthRoleGetResponse]]) -> Iterable[Line]:
+    from twistedkv.admin.users.teams import summarize  # slow to import
+
     for index, (name, roles) in enumerate(users.items()):
         if index:
             yield ""
         yield f"User: {name}"
         for role, response in roles.items():
-            yield ""
-            yield from _role_lines(role, response)
+            granted, others = summarize(response.perm)
+            yield from ("", f"Role {role}")
+            yield from (b"%s: %s" % (kind.encode(), what) for kind, what in granted)
+            if others or not granted:
+                yield from _permission_lines(role, others)
 
 
 @user.command("passwd", example="user passwd alice")
@@ -361,14 +370,12 @@ def revoke_permission(arguments: tuple[str, ...], prefix: bool, from_key: bool) 
 
 
 def show_role(name: str, response: pb.AuthRoleGetResponse) -> None:
-    show(response, _role_lines(name, response), fields=_role_fields(response))
+    show(response, [f"Role {name}", *_permission_lines(name, response.perm)], fields=_role_fields(response))
 
 
-def _role_lines(name: str, response: pb.AuthRoleGetResponse) -> Iterable[Line]:
-    permissions: Sequence[Permission] = response.perm
-    if name == ROOT and not permissions:
+def _permission_lines(role_name: str, permissions: Sequence[Permission]) -> Iterable[Line]:
+    if role_name == ROOT and not permissions:
         permissions = [Permission(permType=Permission.READWRITE, range_end=FROM_KEY)]
-    yield f"Role {name}"
     for title, kind in (("KV Read:", Permission.READ), ("KV Write:", Permission.WRITE)):
         yield title
         for perm in permissions:
