@@ -7,6 +7,7 @@ requests. A client's connection that sends nothing within ten seconds is closed 
 """
 
 import socket
+import sys
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from enum import IntEnum
@@ -42,7 +43,7 @@ from twistedkv.protocols.memory import ResponseMemory
 from twistedkv.protocols.porttimers import PortTimers
 from twistedkv.protocols.requestturns import LARGE_BYTES, STEP_BYTES, RequestSizes, RequestTurns
 from twistedkv.protocols.rpc import CallPeer
-from twistedkv.protocols.sockets.descriptors import usable_descriptors
+from twistedkv.protocols.sockets.descriptors import has_spare_descriptor, usable_descriptors
 from twistedkv.protocols.sockets.poller import SUPPORTED, Poller
 from twistedkv.protocols.sockets.readiness import has_input, limit_input
 from twistedkv.protocols.sockets.sharedport import listen_tcp
@@ -484,7 +485,7 @@ class HTTPPort:
         http1_refusal: the response to the holder of a revoked key.
         account: the memory of the member; by default, there is no limit.
         limits: where to report the limits that clients reach; by default, a new one.
-        admits_all: accept connections even if the account has no room for them.
+        admits_all: accept connections even if the account has no room for them, or few descriptors are left.
 
     Attributes:
         first_read_bytes: how much of an HTTP/1.1 request is read before it may have to wait.
@@ -600,13 +601,16 @@ class HTTPPort:
         return [transport for transport in (*self._open, *self._outgoing) if isinstance(transport, TLSTransport)]
 
     def _accept(self, context: ServerContext | None, plaintext: bool) -> DirectTransport | TLSDetector | None:
-        if self._state > PortState.CLOSING or len(self._open) >= MAX_CONNECTIONS:
+        if self._state > PortState.CLOSING or len(self._open) >= MAX_CONNECTIONS or self._lacks_descriptors():
             return None
         size_bytes = CONNECTION_BYTES if context is None else CONNECTION_BYTES + TLS_BYTES
         if not (self._admits_all or self._account.admits(Part.CONNECTIONS, size_bytes)):
             return None
         self.responses.start()
         return self._build_either(context) if plaintext and context is not None else self.build(context)
+
+    def _lacks_descriptors(self) -> bool:
+        return self.is_for_clients and not self._admits_all and not has_spare_descriptor()
 
     def _may_grow(self, transport: TLSTransport) -> bool:
         """Large buffers of TLS make large messages faster, but get only a small part of the memory."""
@@ -619,8 +623,16 @@ class HTTPPort:
         return (len(self._open) + len(self.timers.connections)) * CONNECTION_BYTES + tls_bytes
 
     def _refused(self, address: IAddress | None) -> None:
-        if not self.stopping:
-            client = client_of("", None, getattr(address, "host", ""))
+        if self.stopping:
+            return
+        client = client_of("", None, getattr(address, "host", ""))
+        if self._lacks_descriptors():
+            reason = (
+                f"the port has {len(self._open)} connections, and the limit of {usable_descriptors(sys.maxsize)} open "
+                "files has no room for more; see tkv help troubleshooting open files"
+            )
+            self.limits.report("open_files", CLOSED_CONNECTION, client, reason)
+        else:
             cause = "" if len(self._open) >= MAX_CONNECTIONS else f", and {self._account.limit} has no room for more"
             reason = f"the port has {len(self._open)} connections{cause}"
             self.limits.report("connections", CLOSED_CONNECTION, client, reason)

@@ -1,6 +1,9 @@
 """The limits for all connections of a port together, with the real protocols on a simulated network."""
 
+import os
+import resource
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 from itertools import count
 
@@ -319,6 +322,20 @@ class MemoryTests(PortCase):
         self.assertEqual(self.port.limits.counts, {"connections": 1})
         wire.client.abortConnection()
         wire.pump()
+        self.assertIsNotNone(self.factory.buildProtocol(None))
+
+    def test_open_files(self) -> None:
+        """Clients are refused while the member can still open files."""
+        before = resource.getrlimit(resource.RLIMIT_NOFILE)
+        with open(os.devnull) as lowest_free:
+            limit = lowest_free.fileno() + 64
+        self.addCleanup(resource.setrlimit, resource.RLIMIT_NOFILE, before)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, before[1]))
+        with ExitStack() as files:
+            while self.factory.buildProtocol(None) is not None:
+                files.enter_context(open(os.devnull))
+            self.assertEqual(files.enter_context(open(os.devnull)).read(), "")
+        self.assertEqual(self.port.limits.counts, {"open_files": 1})
         self.assertIsNotNone(self.factory.buildProtocol(None))
 
 
