@@ -83,7 +83,10 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
         elif not member.is_up and not waits_for_v2(member.member_id, statuses):
             advice = as_peers_see(member, facts)
             if member.has_started and is_running(member, facts.members):
-                advice += "Check that this machine can reach its client URL, and check its log"
+                advice += (
+                    "Check that this machine can reach its client URL, and check its log, which says if it refuses "
+                    "connections for lack of open files or memory"
+                )
             else:
                 advice += _advice_to_start(member, can_change_members=up >= quorum)
             yield Finding(Severity.PROBLEM, f"{member.label} does not respond: {member.error}", advice)
@@ -181,6 +184,9 @@ def _advice_to_start(member: MemberFacts, *, can_change_members: bool) -> str:
         advice = f"Start it with the settings that {settings} prints"
         advice += " (for a replica, add --replica)" if member.is_learner else ""
         return f"{advice}, or run {remove}" if can_change_members else advice
+    if member.is_pod:
+        advice = f"`kubectl describe pod {member.name}` and `kubectl logs {member.name}` show why"
+        return f"{advice}. If its data is lost, see tkv help helm lost volume" if can_change_members else advice
     if not can_change_members:
         return "Start it"
     replace = replacement_command(member.name, member.peer_urls)
@@ -403,9 +409,13 @@ def _check_load(facts: ClusterFacts) -> Iterator[Finding]:
             advice = "It may still be catching up. Otherwise, check its disk, CPU and network"
             yield Finding(Severity.WARNING, f"{member.label} is {lag:,} entries behind", advice)
         files, limit = member.metrics.get("process_open_fds", 0), member.metrics.get("process_max_fds", 0)
-        if limit and files > _FULL * limit:
+        reached = member.metrics.samples("twistedkv_client_limits_reached_total")
+        refused = sum(sample.value for sample in reached if sample.labels.get("limit") == "open_files")
+        if limit and (refused or files > _FULL * limit):
             text = f"{member.label} has {files:.0f} open files and connections; the limit is {limit:.0f}"
-            yield Finding(Severity.WARNING, text, "Increase the limit (LimitNOFILE in systemd), or close clients")
+            text += f", at which it has refused {refused:,.0f} connections since it started" if refused else ""
+            advice = "Reduce the clients' connections, or raise the hard limit: see tkv help troubleshooting open files"
+            yield Finding(Severity.WARNING, text, advice)
 
 
 def _check_primaries(facts: ClusterFacts) -> Iterator[Finding]:

@@ -12,7 +12,7 @@ from cryptography import x509
 
 from twistedkv.admin.probe import MetricsResponse, ScrapedMetrics, probe, standby_state
 from twistedkv.admin.quotas import QuotaReport, read_quotas_at
-from twistedkv.admin.servers import ClusterStatus, get_cluster_status
+from twistedkv.admin.servers import ClusterStatus, get_cluster_status, own_endpoints
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
@@ -107,6 +107,12 @@ class MemberFacts:
     def is_plain_learner(self) -> bool:
         """Whether the member is a learner that refuses most requests."""
         return self.is_learner and not self.is_replica
+
+    @property
+    def is_pod(self) -> bool:
+        """Whether the member is a pod of the same name, at NAME.SERVICE.NAMESPACE.svc, as in the Helm chart."""
+        hosts = (url.host.split(".") for url in self.endpoints)
+        return any(labels[0] == self.name and labels[3:4] == ["svc"] for labels in hosts)
 
     @property
     def is_up(self) -> bool:
@@ -221,11 +227,8 @@ async def ask_members(channel: Channel, timeout_s: float | None = None) -> Seque
 
 
 async def _probe_members(channel: Channel, cluster: ClusterStatus) -> Sequence[MemberFacts]:
-    urls = {
-        cluster.answers[member.ID][0]: [Endpoint.parse(url) for url in member.clientURLs]
-        for member in cluster.members
-        if member.ID in cluster.answers
-    }
+    own = own_endpoints(cluster.members)
+    urls = {cluster.answers[member_id][0]: own[member_id] for member_id in own if member_id in cluster.answers}
     probes, errors = await ask_all(
         channel, urls, lambda server_channel: probe(server_channel, urls[server_channel.endpoints[0]])
     )

@@ -1,6 +1,7 @@
 """Fetches the status of each server of a cluster."""
 
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -8,7 +9,6 @@ from typing import TYPE_CHECKING, Final
 from twistedkv.client import methods
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.fanout import Answers, ask_all
-from twistedkv.config.joining import is_replica
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 
@@ -73,13 +73,21 @@ async def get_cluster_status(channel: Channel, timeout_s: float | None = None) -
     advertised = [Endpoint.parse(url) for member in members for url in member.clientURLs]
     endpoints = {endpoint.text: endpoint for endpoint in (*channel.endpoints, *advertised)}
     answers, errors = await ask_all(channel, endpoints.values(), get_status, wait_for_ready=False, timeout_s=timeout_s)
+    own = own_endpoints(members)
     found: dict[int, tuple[Endpoint, pb.StatusResponse]] = {}
-    shared = {url for url in advertised if advertised.count(url) > 1}
-    replicas = {member.ID: member.clientURLs for member in members if is_replica(member.name, member.isLearner)}
-    for endpoint, status in answers:
-        member_id = status.header.member_id
-        # At any other address of a replica, the next connection may reach another replica that shares the port.
-        is_own = endpoint not in shared and endpoint in map(Endpoint.parse, replicas.get(member_id, ()))
-        if is_own or member_id not in found:
-            found[member_id] = (endpoint, status)
+    for endpoint, status in sorted(
+        answers, key=lambda answer: answer[0] not in own.get(answer[1].header.member_id, ())
+    ):
+        found.setdefault(status.header.member_id, (endpoint, status))
     return ClusterStatus(members, found, dict(errors))
+
+
+def own_endpoints(members: Sequence[pb.Member]) -> dict[int, list[Endpoint]]:
+    """The client URLs that only one member advertises, by its ID.
+
+    Any other address may be a load balancer, a Service of Kubernetes, or a port that replicas share. The next
+    connection to it may then reach another member.
+    """
+    urls = {member.ID: [Endpoint.parse(url) for url in member.clientURLs] for member in members}
+    counts = Counter(url for advertised in urls.values() for url in set(advertised))
+    return {member_id: [url for url in advertised if counts[url] == 1] for member_id, advertised in urls.items()}

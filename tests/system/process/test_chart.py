@@ -208,6 +208,17 @@ class MembersTests(ChartCase):
         (member,) = (line.split(",")[0] for line in pod.tkv("member", "list").splitlines() if f" {name}," in line)
         until("the member is removed", lambda: bool(pod.tkv("member", "remove", member)))
 
+    def test_doctor(self) -> None:
+        """Each pod is examined at its own address, although all advertise the Service, which any of them answers."""
+        pods = self.pods()
+        start_together(pods)
+        self.start_service(pods)
+        for endpoint in (pods[0].host, SERVICE):
+            pods[0].variables = {"TWISTEDKVCTL_ENDPOINTS": f"https://{endpoint}:{pods[0].port}"}
+            findings = json.loads(pods[0].tkv("doctor", "-w", "json"))
+            warnings = [each["text"] for each in findings if each["level"] != "ok"]
+            self.assertEqual([text for text in warnings if not re.search("CPU time|are slow", text)], [])
+
     def test_a_year_later(self) -> None:
         """Members that were off until their certificates had expired start again, and keep the Service's name."""
         pods = self.pods()

@@ -50,6 +50,20 @@ class CheckTests(SynchronousTestCase):
         findings = run_checks(ClusterFacts(_NOW, healthy, certificates=ends, clients=clients))
         self.assertTrue(any(f"{clients['mail']:%Y-%m-%d}" in each.text for each in findings))
 
+    def test_open_files(self) -> None:
+        """Refusals at the limit are reported even after the clients have left, which lets doctor connect again."""
+        refusals = 'twistedkv_client_limits_reached_total{limit="%s"}'
+        for files, limit, count in ((40, "memory", 0), (40, "open_files", 1), (220, "memory", 1)):
+            metrics = probe_of({"process_open_fds": files, "process_max_fds": 256, refusals % limit: 7})
+            self.assertEqual(len(self.found(member(1, metrics), member(2), member(3))), count)
+
+    def test_pod_is_down(self) -> None:
+        """A pod is not started or replaced by hand."""
+        for host, is_pod in (("kv-2.kv.shop.svc", True), ("kv-2.example.com", False)):
+            down = MemberFacts("kv-2", 3, endpoints=[Endpoint.parse(f"https://{host}")], error="refused")
+            advice = run_checks(ClusterFacts(_NOW, [member(1), member(2), down]))[0].advice
+            self.assertEqual(("kubectl" in advice, "member replace" in advice), (is_pod, not is_pod))
+
     def test_several_primaries(self) -> None:
         """A member with several writable database servers is a problem."""
         split, sound = (probe_of({"twistedkv_storage_several_primaries": value}) for value in (1, 0))

@@ -7,13 +7,18 @@ on the ``PATH``.
 import base64
 import os
 import re
+import select
 import shutil
+import socket
+import socketserver
 import subprocess
 import sys
+import threading
 from collections.abc import Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
+from random import Random
 from typing import Any, Final
 
 import yaml
@@ -166,6 +171,27 @@ class Pod(ServerProcess):
         return self.passes("startup") and self.passes("readiness")
 
 
+class _Service(socketserver.ThreadingTCPServer):
+    """The clients' Service, which passes each connection to any running pod."""
+
+    allow_reuse_address = daemon_threads = True
+
+    def __init__(self, pods: Sequence[Pod]) -> None:
+        super().__init__((SERVICE, pods[0].port), socketserver.BaseRequestHandler)
+        self._pods = pods
+        self._random = Random(1)
+
+    def finish_request(self, request: Any, client_address: Any) -> None:
+        pod = self._random.choice([pod for pod in self._pods if pod.running])
+        with suppress(OSError), socket.create_connection((pod.host, pod.port)) as server:
+            other_end = {request: server, server: request}
+            while True:
+                source = select.select(list(other_end), [], [])[0][0]
+                if not (data := source.recv(1 << 16)):
+                    return
+                other_end[source].sendall(data)
+
+
 class ChartCase(ServerCase):
     """Has the pods of a release, and kills them at the end."""
 
@@ -183,6 +209,13 @@ class ChartCase(ServerCase):
         paths = {"ca.crt": files.ca.certificate, "tls.crt": files.peer.certificate, "tls.key": files.peer.key}
         for name in ("kv-server", "kv-peer"):
             self.secret(name, {key: path.read_bytes() for key, path in paths.items()})
+
+    def start_service(self, pods: Sequence[Pod]) -> None:
+        """Forward the connections to :data:`SERVICE` to these pods."""
+        service = _Service(pods)
+        threading.Thread(target=service.serve_forever, daemon=True).start()
+        self.addCleanup(service.server_close)
+        self.addCleanup(service.shutdown)
 
     def invite(self, pod: Pod, by: Pod) -> None:
         """Put an invitation for a pod into its Secret. As in Kubernetes, the file appears complete."""
