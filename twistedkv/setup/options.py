@@ -33,7 +33,7 @@ _SET_BY_UNIT: Final = {
 }
 _JOIN: Final = "TWISTEDKV_JOIN"
 _EDITED: Final = "`tkv setup` does not change an edited file, so edit it, or move it away"
-_RESTART: Final = "edit that file, and then run `sudo tkv setup` and `sudo systemctl restart twistedkv`"
+_RESTART: Final = "edit that file, and then run `tkv setup` and `systemctl restart twistedkv` as root"
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +133,7 @@ def _member_variables(flags: Mapping[str, str], has_data: bool) -> dict[str, str
     if has_data and _JOIN in given and given[_JOIN] != current.get(_JOIN):
         raise InstallError(
             "this machine already has a member, which did not join with this invitation",
-            f"to discard its data, run `sudo systemctl stop twistedkv`, and delete {PRIVATE_DATA_DIRECTORY}",
+            f"to discard its data, run `systemctl stop twistedkv` as root, and delete {PRIVATE_DATA_DIRECTORY}",
         )
     if not (path.exists() and (has_data or is_edited(path))):
         outdated = ("TWISTEDKV_NAME", "TWISTEDKV_REPLICA") if _JOIN in given else ()  # A new invitation has these.

@@ -171,7 +171,9 @@ class ConnectError(KVError):
             reason += "; if it does not use TLS, use http://"
             return cls(endpoint, reason, missing="http")
         reason = "the server closed the connection; if it uses TLS, use https://"
-        if endpoint.host in LOOPBACK_HOSTS:
+        if sys.platform == "win32" or os.geteuid() == 0:  # Neither needs sudo to read the files of a member.
+            reason += ", and specify the certificates"
+        elif endpoint.host in LOOPBACK_HOSTS:
             reason += "; to find the certificates of a member on this machine, run as its user, or with sudo"
         return cls(endpoint, reason, permanent=True, missing="https")
 

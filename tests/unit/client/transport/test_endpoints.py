@@ -1,5 +1,6 @@
 """Addresses of servers, and what a user reads when one cannot be reached."""
 
+import os
 import ssl
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -77,7 +78,10 @@ class ReasonTests(SynchronousTestCase):
             self.assertFalse(permanent)
 
     def test_member_of_another_user(self) -> None:
-        """sudo helps only if the member is on this machine."""
+        """sudo helps only if the member is on this machine, and the user is not root."""
+        self.patch(os, "geteuid", lambda: 0)
+        self.assertNotIn("sudo", self.reason(None, "http://127.0.0.1:2379")[0])
+        self.patch(os, "geteuid", lambda: 1000)
         self.assertIn("sudo", self.reason(None, "http://127.0.0.1:2379")[0])
         self.assertNotIn("sudo", self.reason(None, "http://kv:2379")[0])
 
