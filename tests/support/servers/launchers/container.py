@@ -46,7 +46,8 @@ def compose_services(name: str, **variables: str) -> dict[str, Any]:
 def as_user(user: str) -> list[str]:
     """The words before a command that runs as ``UID[:GID]``, with Docker's default group for an unknown user."""
     uid, _, gid = user.partition(":")
-    return ["setpriv", f"--reuid={uid}", f"--regid={gid or 0}", "--clear-groups", "--no-new-privs"]
+    # A change of the user would clear the signal with which `unshare --kill-child` ends the container.
+    return ["setpriv", f"--reuid={uid}", f"--regid={gid or 0}", "--clear-groups", "--no-new-privs", "--pdeathsig=keep"]
 
 
 class Container(ServerProcess):
