@@ -94,7 +94,16 @@ class FirstAttemptTests(MemoryClusterCase):
 
     def test_full_database(self):
         self.refuse(LEASE_GRANT, NoSpaceError)
-        self.assert_refused(self.writers(self.client()), NoSpaceError)
+        self.assert_refused([self.client().leading("boss")], NoSpaceError)
+
+    def test_registration_waits_for_room_in_the_database(self):
+        """Otherwise a full database would stop each service that restarts."""
+        self.refuse(LEASE_GRANT, NoSpaceError, times=2)
+        registration = self.client().register("workers/7")
+        entering = self.begin(registration.__aenter__())
+        self.cluster.advance(20)
+        self.assertTrue(self.successResultOf(entering).is_registered)
+        self.run_now(registration.__aexit__())
 
     def test_invalid_arguments(self):
         kv = self.client()

@@ -15,7 +15,7 @@ from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.concurrency.task import PersistentTask
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import LASTING, is_outage
-from twistedkv.errors import KVError
+from twistedkv.errors import KVError, NoSpaceError
 from twistedkv.pb.keys import as_bytes, created_at
 from twistedkv.pb.rpc_pb2 import Compare
 from twistedkv.scheduling.backoff import jittered
@@ -179,7 +179,8 @@ class Leading(PersistentTask):
 
     def _ends_with(self, error: KVError) -> bool:
         """A lost permission ends the campaign even inside the block, so that run() and when_leader() can raise it."""
-        return error.code in LASTING or super()._ends_with(error)
+        is_full_at_start = isinstance(error, NoSpaceError) and not self._begun
+        return error.code in LASTING or is_full_at_start or super()._ends_with(error)
 
     async def _clean_up(self) -> None:
         while self._working:

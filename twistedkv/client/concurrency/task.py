@@ -27,8 +27,8 @@ class PersistentTask(ABC):
 
     ``async with`` waits until the work has succeeded for the first time, for example while the servers are starting. It
     fails if waiting would not help, because the program has no permission, its certificate is refused, a request is
-    invalid, or a quota or the database is full. Later, the work tries again after such errors, too, because they may
-    last only for a moment.
+    invalid, or a quota is full. Later, the work tries again after such errors, too, because they may last only for a
+    moment. A full database counts as an outage, so that it does not stop every service that restarts meanwhile.
 
     Args:
         what: completes the sentence "cannot …" in the log.

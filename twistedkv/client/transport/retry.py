@@ -13,7 +13,6 @@ from twistedkv.errors import (
     Code,
     KVError,
     LeaseTTLTooLargeError,
-    NoSpaceError,
     NotForLearnerError,
     NotLeaderError,
     NotServingError,
@@ -52,9 +51,9 @@ def is_lasting(error: KVError) -> bool:
 
 
 def exceeds_limit(error: KVError) -> bool:
-    """Whether a quota or the database is full, or the request is too large. A rate limit does not count."""
+    """Whether a quota is full, or the request is too large. A rate limit does not count."""
     is_too_large = error.code == Code.RESOURCE_EXHAUSTED and "larger than max" in error.text  # The text is gRPC's.
-    return is_too_large or isinstance(error, QuotaExceededError | NoSpaceError | LeaseTTLTooLargeError)
+    return is_too_large or isinstance(error, QuotaExceededError | LeaseTTLTooLargeError)
 
 
 def is_outage(error: KVError) -> bool:

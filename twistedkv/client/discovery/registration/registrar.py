@@ -268,7 +268,7 @@ class Registration(_Registrar):
 
     Raises:
         KVError: the block cannot begin, because the login fails, a permission is missing, an argument is invalid, or a
-            quota or the database is full.
+            quota is full.
     """
 
     def __init__(self, channel: Channel, key: bytes | Instance, value: bytes, ttl_s: int, check: Checks = None) -> None:
