@@ -18,6 +18,7 @@ from twistedkv.pb.methods import LEASE_GRANT, TXN
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
 from twistedkv.protocols.rpc import ServerMethod
 
+WEB = Instance("web", "10.0.0.1:80")
 PREFIXES = (b"boss/", b"workers/", b"services/", b"service-status/")
 
 
@@ -41,14 +42,15 @@ class FirstAttemptTests(MemoryClusterCase):
         return Client.over(self.channel(user=user, password=password))
 
     def writers(self, kv, ttl_s=10):
-        """Each kind of block that keeps a key in the cluster."""
-        instance = Instance("web", "10.0.0.1:80")
+        """Each kind of block that waits for its key in the cluster."""
         return [
             kv.leading("boss", ttl_s=ttl_s),
             kv.register("workers/7", ttl_s=ttl_s),
-            kv.register(instance, ttl_s=ttl_s),
-            kv.register(instance, ttl_s=ttl_s, check=failing),
+            kv.register(WEB, ttl_s=ttl_s),
         ]
+
+    def all_blocks(self, kv):
+        return [*self.writers(kv), kv.register(WEB, check=failing), kv.mirror("boss/"), kv.catalog("web")]
 
     def refuse(self, method, error, times=float("inf")):
         """Let the first calls of a method fail."""
@@ -76,11 +78,11 @@ class FirstAttemptTests(MemoryClusterCase):
 
     def test_no_permission(self):
         kv = self.client("guest")
-        self.assert_refused([*self.writers(kv), kv.mirror("boss/"), kv.catalog("web")], PermissionDeniedError)
+        self.assert_refused(self.all_blocks(kv), PermissionDeniedError)
 
     def test_wrong_password(self):
         kv = self.client(password="wrong")
-        self.assert_refused([*self.writers(kv), kv.mirror("boss/"), kv.catalog("web")], AuthFailedError)
+        self.assert_refused(self.all_blocks(kv), AuthFailedError)
 
     def test_full_quota(self):
         self.member.answer("Quotas/Set", SetQuotaRequest(quota=Quota(prefix=b"", keys=0)), "root")
@@ -103,6 +105,14 @@ class FirstAttemptTests(MemoryClusterCase):
         entering = self.begin(registration.__aenter__())
         self.cluster.advance(20)
         self.assertTrue(self.successResultOf(entering).is_registered)
+        self.run_now(registration.__aexit__())
+
+    def test_registration_with_checks_waits_for_its_quota(self):
+        """After a crash, the lease of the former process can fill the quota until it expires."""
+        self.refuse(LEASE_GRANT, QuotaExceededError("the quota is full"), times=2)
+        registration = self.run_now(self.client().register(WEB, check=passing).__aenter__())
+        self.cluster.advance(20)
+        self.assertTrue(registration.is_registered)
         self.run_now(registration.__aexit__())
 
     def test_invalid_arguments(self):

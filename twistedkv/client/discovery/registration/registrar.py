@@ -61,35 +61,30 @@ class _Registrar(PersistentTask):
         self._flushes = DeferredGroup[None]()
         self._alarm: IDelayedCall | None = None
 
-    async def check_permission(self) -> bool:
-        """Raise the error of a missing permission, but change nothing. Returns False if no server can tell now."""
+    async def check_permission(self) -> None:
+        """Raise the error that would end the registration at its start, but change nothing. An outage is no error."""
         permissions = RegistrationPermissions(self._channel)
         try:
             for specs in by_service(self._specs).values():
                 if await permissions.may_register(specs):
-                    return True
+                    return
             if self._specs:
                 raise registration_denied(self._specs)
         except KVError as error:
             if self._ends_with(error):
                 raise
-            return False
-        return True
-
-    @property
-    def _has_checks(self) -> bool:
-        """If so, the block does not wait for the end of an outage, because it does not wait for the keys either."""
-        return any(spec.checks for spec in self._specs)
 
     async def _persist(self) -> None:
         self._writer = RegistrationWriter(self._channel, self._ttl_s, self._retention_s)
         self._has_failed_to_leave = False
-        begins_in_outage = self._has_checks and not await self.check_permission()
+        if any(spec.checks for spec in self._specs):
+            await self.check_permission()
         self._is_running = True
         try:
             for spec in self._specs:
                 self._add(spec)
-            if begins_in_outage:
+            if any(spec.checks for spec in self._specs):
+                # Let the block begin now, because the program may only pass its checks inside the block.
                 self._succeeded()
             await super()._persist()
         except CancelledError:
@@ -109,8 +104,6 @@ class _Registrar(PersistentTask):
                 if is_outage(error):
                     # The backoff doubles this value before it is used.
                     self._backoff.delay_s = min(self._backoff.delay_s, _OUTAGE_PAUSE_S / 2)
-                if self._has_checks and not self._ends_with(error):
-                    self._begin_despite(error)
                 raise
             finally:
                 self._follow_keys()
@@ -259,16 +252,15 @@ class Registration(_Registrar):
     has a report with the results of its checks, and has no key while it is disabled.
 
     With checks, the key exists only while all of them pass. The block then begins without waiting for the key, because
-    the program may only pass the checks inside the block. If a quota then rejects the key, the registration logs that,
-    and tries again.
+    the program may only pass the checks inside the block. So it logs a full quota, and tries again.
 
     Args:
         ttl_s: how long the key remains if this program crashes.
         check: one check or several.
 
     Raises:
-        KVError: the block cannot begin, because the login fails, a permission is missing, an argument is invalid, or a
-            quota is full.
+        KVError: the block cannot begin, because the login fails or a permission is missing. Without checks, also if an
+            argument is invalid or a quota is full.
     """
 
     def __init__(self, channel: Channel, key: bytes | Instance, value: bytes, ttl_s: int, check: Checks = None) -> None:
