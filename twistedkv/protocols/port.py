@@ -67,6 +67,7 @@ SILENCE_TIMEOUT_S: Final = 10.0
 # Calls in progress get only this long to finish, because a standby waits for this process to end.
 STOP_TIMEOUT_S: Final = 1.0
 BACKLOG: Final = MAX_PENDING_HANDSHAKES  # The kernel lowers this to net.core.somaxconn.
+MIN_CONNECTIONS: Final = 16  # These may use reserved descriptors, as an embedding program may have taken all others.
 MAX_CONNECTIONS: Final = 65_536  # The limit for one port. Further connections are closed at once.
 CONNECTION_BYTES: Final = 6 << 10  # The memory of a connection. HTTP/2 doubles it.
 TLS_BYTES: Final = 38 << 10  # TLS adds this much, from the handshake on,
@@ -610,7 +611,8 @@ class HTTPPort:
         return self._build_either(context) if plaintext and context is not None else self.build(context)
 
     def _lacks_descriptors(self) -> bool:
-        return self.is_for_clients and not self._admits_all and not has_spare_descriptor()
+        is_limited = self.is_for_clients and not self._admits_all and len(self._open) >= MIN_CONNECTIONS
+        return is_limited and not has_spare_descriptor()
 
     def _may_grow(self, transport: TLSTransport) -> bool:
         """Large buffers of TLS make large messages faster, but get only a small part of the memory."""

@@ -24,6 +24,7 @@ from twistedkv.protocols.httpserver import REFUSAL_DELAY_S, HTTP1Server
 from twistedkv.protocols.memory import CHECK_INTERVAL_S, STALLED_CHECKS
 from twistedkv.protocols.port import HTTPPort
 from twistedkv.protocols.rpc import CallPeer, MethodTable
+from twistedkv.protocols.sockets.descriptors import has_spare_descriptor
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 
 LIMIT_BYTES = 1_000_000
@@ -325,15 +326,19 @@ class MemoryTests(PortCase):
         self.assertIsNotNone(self.factory.buildProtocol(None))
 
     def test_open_files(self) -> None:
-        """Clients are refused while the member can still open files."""
+        """Clients are refused while the member can still open files, but not the first few."""
+        self.patch(port_module, "MIN_CONNECTIONS", 2)
         before = resource.getrlimit(resource.RLIMIT_NOFILE)
         with open(os.devnull) as lowest_free:
             limit = lowest_free.fileno() + 64
         self.addCleanup(resource.setrlimit, resource.RLIMIT_NOFILE, before)
         resource.setrlimit(resource.RLIMIT_NOFILE, (limit, before[1]))
         with ExitStack() as files:
-            while self.factory.buildProtocol(None) is not None:
+            while has_spare_descriptor():
                 files.enter_context(open(os.devnull))
+            for _ in range(2):
+                self.connect(b"")
+            self.assertIsNone(self.factory.buildProtocol(None))
             self.assertEqual(files.enter_context(open(os.devnull)).read(), "")
         self.assertEqual(self.port.limits.counts, {"open_files": 1})
         self.assertIsNotNone(self.factory.buildProtocol(None))
