@@ -35,7 +35,7 @@ class ContentsTests(SynchronousTestCase):
 
     def test_plain_wheel_has_tracked_files_and_manual(self) -> None:
         """The package in the plain wheel has the tracked files and the pages of the manual."""
-        manual = {f"twistedkv/cli/manual/{page}" for page in tracked("docs", "CHANGELOG.md", ":!docs/images")}
+        manual = {f"twistedkv/cli/manual/{page}" for page in tracked("docs", ":!docs/images")}
         package = {name for name in files_of(PLAIN_WHEEL) if name.startswith("twistedkv/")}
         self.assertEqual(package ^ (tracked("twistedkv") | manual), set())
 
