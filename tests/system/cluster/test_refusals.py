@@ -17,6 +17,7 @@ from typing import NamedTuple
 import google_crc32c
 
 from tests.support.servers.cases.clustercase import ClusterCase
+from tests.support.servers.launchers import production
 from tests.support.servers.launchers.cluster import STEADY_LEADER, start_together, until
 from tests.support.servers.launchers.processes import HANG_S, ServerProcess, TLSFiles, TwistedkvProcess
 from twistedkv.config.urls import parse_url
@@ -64,6 +65,8 @@ class ClusterRefusalTests(ClusterCase):
         for number in range(20):
             put = pb.PutRequest(key=b"k%d" % number, value=b"v" * 100)
             until(f"k{number} is put", lambda put=put: client.call(put).code == 0)  # type: ignore[misc]
+        if production.BACKUPS in production.features:  # Before its first backup, a cluster adds its series to the log.
+            until("the first backup", lambda: any(first.directory.parent.glob("production-backups/*.db")))
         listed = cluster.ctl_json("member", "list", members=[first])
         by_url = {each["peerURLs"][0]: each["ID"] for each in listed["members"]}
         self.ids = {each: by_url[each.peer_url] for each in cluster.members}
