@@ -4,6 +4,7 @@ import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from html import escape
+from operator import sub
 from statistics import median_low
 from typing import Any, Final
 
@@ -33,16 +34,20 @@ class Ratio:
 
 
 def median_pair[T](baseline: Iterable[T], candidate: Iterable[T], figure: Callable[[T], float | None]) -> tuple[T, T]:
-    """The two runs whose figures have the median ratio. Separate medians of both sides could have another quotient."""
+    """The two runs whose figures have the median ratio. Separate medians of both sides could have another quotient.
+
+    If a figure of the baseline is 0, the pair has the median difference, because infinite ratios have no order.
+    """
+    pairs = list(zip(baseline, candidate, strict=True))
+    compare = sub if any(figure(theirs) == 0 for theirs, _ in pairs) else _quotient
 
     def order(pair: tuple[T, T]) -> tuple[float, float]:
         theirs, ours = map(figure, pair)
         if theirs is None or ours is None:  # Only one server has the figure, so its median run is chosen.
             return theirs or 0, ours or 0
-        return _quotient(ours, theirs), theirs
+        return compare(ours, theirs), theirs
 
-    pairs = sorted(zip(baseline, candidate, strict=True), key=order)
-    return pairs[(len(pairs) - 1) // 2]
+    return sorted(pairs, key=order)[(len(pairs) - 1) // 2]
 
 
 def _quotient(ours: float, theirs: float) -> float:

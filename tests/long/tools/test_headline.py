@@ -152,6 +152,7 @@ class HeadlineTests(SynchronousTestCase):
         """If the candidate never has an error, the baseline's median is shown. The baseline may have none either."""
         self.assertEqual(Pairs(baseline=[6, 19, 14], candidate=[0, 0, 0]).median(FIGURE), (14, 0))
         self.assertEqual(Pairs(baseline=[0, 0, 5], candidate=[0, 1, 0]).ratio(FIGURE), Ratio(1, 0, float("inf")))
+        self.assertEqual(Pairs(baseline=[0, 0, 84], candidate=[1, 41, 1471]).median(FIGURE), (0, 41))
 
     def test_a_pause_before_the_failure_is_no_outage(self) -> None:
         """A write that is acknowledged just after the failure does not end the outage either."""
