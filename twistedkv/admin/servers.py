@@ -74,10 +74,14 @@ async def get_cluster_status(channel: Channel, timeout_s: float | None = None) -
     endpoints = {endpoint.text: endpoint for endpoint in (*channel.endpoints, *advertised)}
     answers, errors = await ask_all(channel, endpoints.values(), get_status, wait_for_ready=False, timeout_s=timeout_s)
     own = own_endpoints(members)
+
+    def may_be_shared(answer: tuple[Endpoint, pb.StatusResponse]) -> bool:
+        """A local socket is not shared. A member's console must use its own, because only there is its user known."""
+        endpoint, status = answer
+        return not endpoint.socket and endpoint not in own.get(status.header.member_id, ())
+
     found: dict[int, tuple[Endpoint, pb.StatusResponse]] = {}
-    for endpoint, status in sorted(
-        answers, key=lambda answer: answer[0] not in own.get(answer[1].header.member_id, ())
-    ):
+    for endpoint, status in sorted(answers, key=may_be_shared):
         found.setdefault(status.header.member_id, (endpoint, status))
     return ClusterStatus(members, found, dict(errors))
 

@@ -14,7 +14,7 @@ from tests.support.security.pki import issue_user_certificate
 from tests.support.servers.cases.console import PASSWORD, MemberConsoleCase
 from tests.support.servers.launchers.production import AUTHENTICATION
 from twistedkv.console.loginlimit import MAX_FAILURES
-from twistedkv.pb.rpc_pb2 import PutRequest
+from twistedkv.pb.rpc_pb2 import PutRequest, StatusRequest
 
 
 class CertificateTests(MemberConsoleCase):
@@ -112,6 +112,15 @@ class CertificateTests(MemberConsoleCase):
             self.assertEqual(self.request("/ui/session", cookie=cookie).status, 401)
             if not expected:
                 self.enable_authentication()
+
+    def test_own_member(self) -> None:
+        """The member that serves the page is called as the browser's user, not with the certificate of the member."""
+        assert self.server.tls is not None
+        member_id = self.call(StatusRequest()).header.member_id
+        self.enable_authentication()
+        root = issue_user_certificate(self.server.tls.ca.parent, "root").certificate
+        self.request("/ui/defragment", json.dumps({"ids": [f"{member_id:x}"]}), root, self.log_in("{}", root))
+        self.assertIn(b'"newSize"', self.body)
 
     def test_too_many_attempts(self) -> None:
         """Passwords cannot be guessed quickly, not even by many attempts at the same time."""
