@@ -87,7 +87,7 @@ class RemoteMember:
         self.database, *others = map(Machine, (1, 2, 3))
         ensure_certificates(directory / "tls", [machine.address for machine in others])
         tls = TLSFiles.make(directory / "tls")
-        url = f"postgresql://twistedkv@{self.database.address}/postgres"
+        url = f"postgresql://twistedkv@{self.database.address}/postgres?sslmode=disable"
         options = (*FAST_ELECTION, "--storage", url, "--log-in-storage", "--standby")
         self.active, self.standby = (RemoteProcess(each, directory / each.address, tls, options) for each in others)
         self._server = self.database.run(Server, f"{UNSAFE} -c listen_addresses={self.database.address}")
