@@ -204,6 +204,14 @@ class SabotageTests(SeedsCase):
             text = self.caught(Parts(), faults=("isolate", "pause"), **plan, **more)
         self.assertIn("before its time", text.splitlines()[-1])
 
+    def test_missing_cross_certificates(self) -> None:
+        """A program that has read only the first CA cannot connect after a replacement, which needs a calm cluster."""
+        plan = {"fault_pause_s": 5.0, "clients": 1, "watchers": 0, "owners": 0, "size": 3, "reconfigures": False}
+        more = {"quality": PERFECT, "deadly_votes": False, "certificates": True}
+        with sabotage.LACKING["cross-certificates"]():
+            text = self.caught(Parts(), faults=("isolate",), **plan, **more)
+        self.assertIn("cannot verify", text.splitlines()[-1])
+
     def test_leases_of_a_leader_behind_a_firewall(self) -> None:
         """It renews leases after its successor has, and does not know those that its successor has granted."""
         for safeguard in ("extension-after-renewals", "read-for-unknown-leases"):
@@ -264,10 +272,6 @@ class LackingSafeguardTests(SeedsCase):
     def test_revocation_beside_browsers(self) -> None:
         """If a browser ends the check of connections, a revoked client stays."""
         self.assert_noticed("revocation-beside-browsers", "is revoked|does not enforce")
-
-    def test_cross_certificates(self) -> None:
-        """Without them, a program that has read only the first CA cannot connect after a replacement."""
-        self.assert_noticed("cross-certificates", "cannot verify")
 
     def test_closing_before_confirming(self) -> None:
         """A member that leaves the connections to its periodic check confirms a revocation too early."""
