@@ -38,6 +38,8 @@ _HEAD_START_S: Final = 0.25
 _HEAD_START_SHARE: Final = 0.25  # The head start is at most this share of the time that the call has left.
 # The head start after a sign of trouble. It is short because the caller may have a shorter timeout of its own.
 _SHORT_HEAD_START_S: Final = 0.025
+# The head start of a server that is known to be slow, for calls about that member. Its connection was closed.
+_LONG_HEAD_START_S: Final = 5.0
 
 _log = Logger()
 
@@ -263,6 +265,7 @@ class LinkSelector:
         self.links = [ServerLink(channel, endpoint) for endpoint in endpoints]
         self.current = self.links[0]
         self.for_member_calls = self
+        self._slow: ServerLink | None = None  # The server that the other calls have left.
         self._is_urgent = False  # Whether a server has failed to respond, and no other one has been found since.
 
     async def update(self, endpoints: Sequence[Endpoint]) -> None:
@@ -279,6 +282,7 @@ class LinkSelector:
         """Use a faster server. Calls about one member keep their server, because another one has another answer."""
         if self.for_member_calls is self:
             self.for_member_calls = copy(self)
+            self.for_member_calls._slow = self.current
         self.current = faster
 
     def use_next(self, link: ServerLink) -> None:
@@ -300,6 +304,8 @@ class LinkSelector:
         self, tried: set[ServerLink], on_error: Callable[[ServerLink, ConnectError], None], left_s: float
     ) -> tuple[ServerLink, GrpcClient] | None:
         """Select the first server that responds. Returns None if all have failed, or after :data:`MAX_RACE_S`.
+
+        The race takes longer if the preferred server has a long head start.
 
         Args:
             tried: the servers to leave out.
@@ -324,7 +330,7 @@ class LinkSelector:
                 start_next()
 
         head_start_s = min(self._head_start_s(queued[0]), _HEAD_START_SHARE * left_s)
-        timeout_s = min(left_s, MAX_RACE_S)
+        timeout_s = min(left_s, max(MAX_RACE_S, head_start_s + _HEAD_START_S))
         timers = (clock.callLater(head_start_s, start_all), clock.callLater(timeout_s, outcomes.put, None))
         try:
             for _ in range(len(queued)):
@@ -358,4 +364,6 @@ class LinkSelector:
 
     def _head_start_s(self, link: ServerLink) -> float:
         is_doubted = link.client is not None and link.client.is_doubted
-        return _SHORT_HEAD_START_S if self._is_urgent or is_doubted else _HEAD_START_S
+        if self._is_urgent or is_doubted:
+            return _SHORT_HEAD_START_S
+        return _LONG_HEAD_START_S if link is self._slow else _HEAD_START_S

@@ -189,6 +189,17 @@ class SlowServerTests(memorycluster.MemoryClusterCase):
         self.cluster.stop(1)
         self.run_now(channel.unary(STATUS, pb.StatusRequest()))
 
+    def test_calls_about_one_member_wait_for_a_connection_to_the_slow_server(self):
+        self.cluster.replace(ServerMethod(STATUS, lambda call: call.reply(b"")))
+        channel = self.writer(1, 2, timeout_s=5)
+        self.cluster.advance(30)
+        self.scheduler.stop()
+        self.scheduler.start(1, now=False)
+        status = self.begin(channel.unary(STATUS, pb.StatusRequest()))
+        self.cluster.advance(4)
+        self.successResultOf(status)
+        self.assertEqual((channel._selector.for_member_calls.current.endpoint.port, self.port(channel)), (1, 2))
+
     def test_auto_sync_keeps_the_member_that_was_left(self):
         selector = self.channel(1, 2, 3)._selector
         first, second, third = selector.links
