@@ -64,10 +64,10 @@ class ManySeedsTests(SeedsCase):
             self.simulate(range(3), ordeal=ordeal, size=3, chaos_s=10.0)
 
     def test_slow_members(self) -> None:
-        """Leadership leaves the slow members in at most one move."""
+        """Leadership leaves the slow members in at most one move. In one run of five, the leader may not be slow."""
         for ordeal in SLOWNESS:
             for size in (3, 5):
-                self.simulate(range(1), ordeal=ordeal, size=size, has_extensions=True, chaos_s=5.0)
+                self.simulate(range(2), ordeal=ordeal, size=size, has_extensions=True, chaos_s=5.0)
 
     def test_quotas(self) -> None:
         """The counts equal a recount after writes, deletes, expiries, restarts, snapshots and restores."""
