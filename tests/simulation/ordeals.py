@@ -105,12 +105,15 @@ class Ordeal(Actor):
             clock.callLater(self.random.random() * 3, machine.repair)
 
     def _check_moves(self) -> None:
-        """Leadership has left the slow members in at most one move, and has never left a healthy member."""
+        """Leadership has left the slow members in at most one move, and has never left a healthy member.
+
+        In a mixed cluster, it does not move.
+        """
         machines = self.world.machines.values()
         moves = {machine: machine.member.metrics.slow_leader_transfers for machine in machines}
         if sum(moves.values()) > 1 or any(moves[machine] for machine in self._healthy):
             raise Violation(f"needless moves while this lasted: {self._name}: {list(moves.values())}")
-        if self.world.plan.has_extensions and not any(machine.leads for machine in self._healthy):
+        if not self.world.plan.is_mixed and not any(machine.leads for machine in self._healthy):
             raise Violation(f"no healthy member leads: {self._name}")
 
     def _lossy_leader(self) -> Machine | None:

@@ -73,6 +73,11 @@ class SimulationPlan:
         """The names of the features that are switched on."""
         return [name for name in ALL_FEATURES if getattr(self, name)]
 
+    @property
+    def is_mixed(self) -> bool:
+        """Whether some members lack the extensions, so that the features that need all members are off."""
+        return self.has_plain_member or not self.has_extensions
+
     @classmethod
     def draw(cls, random: Random) -> SimulationPlan:
         """Choose random parameters."""

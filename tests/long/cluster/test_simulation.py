@@ -65,9 +65,10 @@ class ManySeedsTests(SeedsCase):
 
     def test_slow_members(self) -> None:
         """Leadership leaves the slow members in at most one move. In one run of five, the leader may not be slow."""
+        plan = {"has_extensions": True, "has_plain_member": False, "chaos_s": 5.0}
         for ordeal in SLOWNESS:
             for size in (3, 5):
-                self.simulate(range(2), ordeal=ordeal, size=size, has_extensions=True, chaos_s=5.0)
+                self.simulate(range(2), ordeal=ordeal, size=size, **plan)
 
     def test_quotas(self) -> None:
         """The counts equal a recount after writes, deletes, expiries, restarts, snapshots and restores."""

@@ -17,13 +17,12 @@ async def check_origins(world: Any) -> None:
     """
     truth = world.truth
     oldest = truth.entries[truth.last].compacted
-    is_mixed = world.plan.has_plain_member or not world.plan.has_extensions
     entries = [entry for entry in truth.entries.values() if entry.rows and entry.revision >= oldest]
     logged = {entry.revision: _origin(InternalRaftRequest.FromString(entry.data)) for entry in entries}
     for machine in world.cluster.belonging():
         found = await machine.member.state.database.run_after_flush(find_origins, logged)
         for revision, origin in logged.items():
-            if found.get(revision, origin if is_mixed else Origin()) != origin:
+            if found.get(revision, origin if world.plan.is_mixed else Origin()) != origin:
                 raise Violation(f"{machine.name} has {found.get(revision)} for revision {revision}, not {origin}")
 
 

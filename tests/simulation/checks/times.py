@@ -23,7 +23,6 @@ async def check_times(world: Any) -> None:
     truth = world.truth
     oldest = max(truth.entries[truth.last].compacted + 1, 2)
     request = TimesRequest(revisions=range(oldest, truth.revision + 1))
-    is_mixed = world.plan.has_plain_member or not world.plan.has_extensions
     logged, last_second = {}, 0
     for entry in (entry for entry in truth.entries.values() if entry.rows):
         second = second_in(entry.data)
@@ -32,7 +31,7 @@ async def check_times(world: Any) -> None:
     for machine in world.cluster.belonging():
         answer = await machine.member.state.database.run_after_flush(find_times, request, oldest, truth.revision, 0)
         for revision, second in zip(request.revisions, answer.seconds, strict=True):
-            if is_mixed:
+            if world.plan.is_mixed:
                 is_right = not second or logged[revision] <= second <= truth.reached_s[revision] + PROMPT_S
             else:
                 is_right = second == logged[revision] <= truth.reached_s[revision]
